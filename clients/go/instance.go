@@ -23,14 +23,15 @@ const (
 	HealthCritical Health = "critical"
 )
 
-// Instance is one server of a service. ID, Address and Port are required. The names of services, IDs, zones and tags
-// are DNS labels: 1 to 63 characters of a-z, 0-9 and "-", with no "-" at either end.
+// Instance is one server of a service. ID, Address and Port are required. The names of services and zones are DNS
+// labels: 1 to 63 characters of a-z, 0-9 and "-", with no "-" at either end. An ID may also have capitals and "_.:@", and
+// a tag any printable ASCII.
 type Instance struct {
 	ID       string
 	Address  string // An IP address without brackets, or a host name.
 	Port     int
 	Weight   int  // Its share of the calls, up to 65,535. Zero means 1, unless the instance is draining.
-	Draining bool // It gets no new calls. The registry stores this as weight 0.
+	Draining bool // It gets no new calls. The registry stores this as weight 0. An operator may set it too.
 	Zone     string
 	Tags     []string          // Up to 64.
 	Metadata map[string]string // Up to 64 entries.
@@ -57,7 +58,7 @@ func (i Instance) encode() ([]byte, error) {
 		f.Weight = 0
 	}
 	contents, err := json.Marshal(f)
-	return contents, cmp.Or(err, checkLabel("instance ID", i.ID), f.check(len(contents)))
+	return contents, cmp.Or(err, checkID(i.ID), f.check(len(contents)))
 }
 
 func decodeInstance(id string, contents []byte) (Instance, error) {
@@ -70,6 +71,8 @@ func decodeInstance(id string, contents []byte) (Instance, error) {
 
 var (
 	label       = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	instanceID  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.:@-]{0,199}$`)
+	instanceTag = regexp.MustCompile(`^[!-~]([ -~]{0,510}[!-~])?$`)
 	metadataKey = regexp.MustCompile(`^[ -<>-~]{1,63}$`)
 )
 
@@ -93,14 +96,21 @@ func (f instanceFile) check(size int) error {
 		}
 	}
 	for _, tag := range f.Tags {
-		if err := checkLabel("tag", tag); err != nil {
-			return err
+		if !instanceTag.MatchString(tag) {
+			return invalid("the tag %q must have 1 to 512 printable ASCII characters, with no blank at either end", tag)
 		}
 	}
 	if f.Zone == "" {
 		return nil
 	}
 	return checkLabel("zone", f.Zone)
+}
+
+func checkID(id string) error {
+	if !instanceID.MatchString(id) {
+		return invalid(`the instance ID %q must have 1 to 200 ASCII letters, digits and "-_.:@", and begin with a letter or digit`, id)
+	}
+	return nil
 }
 
 func checkLabel(what, name string) error {

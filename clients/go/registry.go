@@ -15,6 +15,9 @@ import (
 	"bramah.example/bramah/internal/session"
 )
 
+// While a file with this prefix and an ID exists, an operator has drained the instance.
+const drainedPrefix = ".drained."
+
 // Registration keeps an instance in the service registry. It is safe for concurrent use.
 type Registration struct {
 	id   string
@@ -115,10 +118,11 @@ func (c *Client) readService(ctx context.Context, directory string) (instanceSet
 		return nil, err
 	}
 	var ids []string
+	names := map[string]bool{}
 	for _, entry := range entries {
-		ids = append(ids, entry.Name)
+		ids, names[entry.Name] = append(ids, entry.Name), true
 	}
-	return c.readInstances(ctx, directory, ids, instanceSet{})
+	return c.readInstances(ctx, directory, ids, instanceSet{}, func(id string) bool { return names[drainedPrefix+id] })
 }
 
 func (c *Client) refreshService(ctx context.Context, directory string, known instanceSet, events []*pb.Event) (instanceSet, error) {
@@ -127,20 +131,21 @@ func (c *Client) refreshService(ctx context.Context, directory string, known ins
 		if event.Kind == session.Gap || event.Path == directory {
 			return c.readService(ctx, directory)
 		}
-		ids = append(ids, strings.TrimPrefix(event.Path, directory+"/"))
+		ids = append(ids, strings.TrimPrefix(strings.TrimPrefix(event.Path, directory+"/"), drainedPrefix))
 	}
 	slices.Sort(ids)
-	return c.readInstances(ctx, directory, slices.Compact(ids), maps.Clone(known))
+	return c.readInstances(ctx, directory, slices.Compact(ids), maps.Clone(known), func(string) bool { return true })
 }
 
 // readInstances updates the set with the named files. It reads them concurrently, so that they share messages.
-func (c *Client) readInstances(ctx context.Context, directory string, ids []string, set instanceSet) (instanceSet, error) {
+func (c *Client) readInstances(ctx context.Context, directory string, ids []string, set instanceSet,
+	mayBeDrained func(id string) bool) (instanceSet, error) {
 	const concurrency = 128
 	for batch := range slices.Chunk(ids, concurrency) {
 		found, errs := make([]*Instance, len(batch)), make([]error, len(batch))
 		var reads sync.WaitGroup
 		for i, id := range batch {
-			reads.Go(func() { found[i], errs[i] = c.readInstance(ctx, directory, id) })
+			reads.Go(func() { found[i], errs[i] = c.readInstance(ctx, directory, id, mayBeDrained(id)) })
 		}
 		reads.Wait()
 		if err := cmp.Or(errs...); err != nil {
@@ -156,8 +161,8 @@ func (c *Client) readInstances(ctx context.Context, directory string, ids []stri
 }
 
 // readInstance returns nil if there is no usable instance with this ID.
-func (c *Client) readInstance(ctx context.Context, directory, id string) (*Instance, error) {
-	if !label.MatchString(id) {
+func (c *Client) readInstance(ctx context.Context, directory, id string, mayBeDrained bool) (*Instance, error) {
+	if !instanceID.MatchString(id) {
 		return nil, nil
 	}
 	file, err := c.Get(ctx, directory+"/"+id)
@@ -171,6 +176,14 @@ func (c *Client) readInstance(ctx context.Context, directory, id string) (*Insta
 	if err != nil {
 		c.logger.WarnContext(ctx, "bramah: skipping an invalid instance", "path", directory+"/"+id, "reason", err)
 		return nil, nil
+	}
+	if mayBeDrained {
+		_, err = c.Stat(ctx, directory+"/"+drainedPrefix+id)
+		if err == nil {
+			instance.Weight, instance.Draining = 0, true
+		} else if !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrPermissionDenied) {
+			return nil, err
+		}
 	}
 	return &instance, nil
 }

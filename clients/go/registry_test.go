@@ -49,7 +49,7 @@ func TestInvalidInstancesAreRefused(t *testing.T) {
 		"port":     func(i *bramah.Instance) { i.Port = 0 },
 		"weight":   func(i *bramah.Instance) { i.Weight = -1 },
 		"zone":     func(i *bramah.Instance) { i.Zone = "West" },
-		"tag":      func(i *bramah.Instance) { i.Tags = []string{"-"} },
+		"tag":      func(i *bramah.Instance) { i.Tags = []string{" "} },
 		"metadata": func(i *bramah.Instance) { i.Metadata = map[string]string{"a=": ""} },
 		"health":   func(i *bramah.Instance) { i.Health = "fine" },
 	} {
@@ -59,4 +59,22 @@ func TestInvalidInstancesAreRefused(t *testing.T) {
 	}
 	Is(t, Err(client.Lookup(ctx, "My Service")), bramah.ErrInvalidArgument)
 	Is(t, finalError(client.WatchService(ctx, "")), bramah.ErrInvalidArgument)
+}
+
+func TestAnOperatorDrainsAnInstance(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	service := dir[strings.LastIndex(dir, "/")+1:]
+	own := bramah.Instance{
+		ID: "Vault:8200", Address: "localhost", Port: 1, Weight: 2, Tags: []string{"a.b=c"}, Health: bramah.HealthPassing,
+	}
+	drained := own
+	drained.Weight, drained.Draining = 0, true
+	Must(client.Register(ctx, service, own))
+	next := pull(t, client.WatchService(ctx, service))
+	Equal(t, next(), []bramah.Instance{own})
+	command(t, "service", "drain", service, own.ID)
+	Equal(t, next(), []bramah.Instance{drained})
+	Equal(t, Must(client.Lookup(ctx, service)), []bramah.Instance{drained})
+	command(t, "service", "undrain", service, own.ID)
+	Equal(t, next(), []bramah.Instance{own})
 }

@@ -109,3 +109,17 @@ def test_invalid_files_are_left_out(client: Client) -> None:
 def test_an_invalid_instance_names_the_field(change: dict[str, Any]) -> None:
     with pytest.raises(bramah.InvalidArgument, match=next(iter(change))):
         dataclasses.replace(WEB, **change)
+
+
+def test_an_operator_drains_an_instance(client: Client) -> None:
+    registry, own = client.registry(), Instance("localhost", 1, weight=2, tags=["a.b=c"])
+    drained, marker = (
+        {"Vault:8200": dataclasses.replace(own, weight=0)},
+        "/services/vault/.drained.Vault:8200",
+    )
+    with registry.register("vault", "Vault:8200", own), registry.follow("vault") as follower:
+        assert follower.next() == {"Vault:8200": own}
+        client.set(marker, "")
+        assert follower.next(timeout=PATIENCE) == registry.lookup("vault") == drained
+        client.delete(marker)
+        assert follower.next(timeout=PATIENCE) == {"Vault:8200": own}

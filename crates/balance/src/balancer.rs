@@ -29,9 +29,9 @@ pub struct Settings {
     /// The slow start for an instance that is new, healthy again, or no longer ejected. The initial instances
     /// start with their full share, because there are no others to take the calls.
     pub slow_start: SlowStart,
-    /// The panic threshold. If less than this fraction of the instances is healthy and not ejected, all
-    /// instances are used (guarantee P-8). In that situation the health checks are probably wrong, and the
-    /// few remaining instances would be overloaded. The default is 0.5, as in Envoy. 0 disables panic mode.
+    /// The panic threshold (guarantee P-8). If less than this fraction of the healthy instances is not ejected, the ejected ones are
+    /// used too, because the rest would be overloaded. Unhealthy instances are used only if none is healthy, and unreachable ones
+    /// only if no other is. The default is 0.5. 0 disables panic mode.
     pub panic_below: f64,
     /// Whether picks also run due maintenance, such as ending an ejection. This takes time in proportion to
     /// the number of instances, and much more for consistent hashing tables. Set it to false if one of your
@@ -115,6 +115,8 @@ struct View {
     policy: Box<dyn Policy>,
     why_none: PickError,
     panics: bool,
+    /// All healthy instances by name, with whether each is ejected.
+    healthy: Vec<(Arc<Member>, bool)>,
 }
 
 /// What one thread at a time changes, to make the next view.
@@ -161,6 +163,7 @@ impl Balancer {
             policy: settings.policy,
             why_none: PickError::NoInstances,
             panics: false,
+            healthy: Vec::new(),
         };
         Balancer {
             rules,
@@ -223,6 +226,16 @@ impl Balancer {
         Ok(if context.avoids(&call.member) { another(&view, context, call) } else { call })
     }
 
+    /// Begins a call to the healthy instance with this name, whatever its weight. An ejected one is taken only `despite_ejection`.
+    pub fn call(&self, id: &str, now: Time, despite_ejection: bool) -> Option<Call> {
+        let view = self.view.load();
+        let place = view.healthy.binary_search_by(|(member, _)| member.id().cmp(id)).ok()?;
+        let (member, _) =
+            Some(&view.healthy[place]).filter(|(_, is_ejected)| despite_ejection || !is_ejected)?;
+        member.begin();
+        Some(Call { member: member.clone(), begun: now, ended: false })
+    }
+
     /// Runs due maintenance, and returns when the next is due. Picks also do this, unless [they are
     /// configured not to](Settings::picks_maintain). A failing instance may need maintenance earlier, so call
     /// this about every 100 ms.
@@ -247,7 +260,7 @@ impl Balancer {
         self.view.load().set.clone()
     }
 
-    /// Whether the balancer is in panic mode: so few instances are healthy that it uses all of them.
+    /// Whether the balancer is in panic mode: it uses instances that are ejected or unhealthy.
     pub fn panics(&self) -> bool {
         self.view.load().panics
     }
@@ -282,8 +295,10 @@ impl Balancer {
         let active = || state.tracked.iter().filter(|tracked| tracked.instance.weight > 0);
         let count = active().count();
         let well = active().filter(|tracked| tracked.is_available()).count();
-        let panics = (well as f64) < count as f64 * self.panic_below;
-        let picked = active().filter(|tracked| panics || tracked.is_available());
+        let best = active().map(TrackedInstance::rank).min();
+        let candidates = active().filter(|tracked| Some(tracked.rank()) == best).count();
+        let panics = (well as f64) < candidates as f64 * self.panic_below;
+        let picked = active().filter(|it| if panics { Some(it.rank()) == best } else { it.is_available() });
         let members = picked.map(|tracked| (tracked.member.clone(), tracked.instance.weight));
         let mut registered = BTreeMap::new();
         for tracked in active() {
@@ -297,7 +312,9 @@ impl Balancer {
             (_, count) => PickError::NoneHealthy { count },
         };
         let policy = before.policy.over(&set);
-        self.view.store(Arc::new(View { set, policy, why_none, panics }));
+        let healthy = state.tracked.iter().filter(|tracked| tracked.instance.healthy);
+        let healthy = healthy.map(|tracked| (tracked.member.clone(), !tracked.is_available())).collect();
+        self.view.store(Arc::new(View { set, policy, why_none, panics, healthy }));
         state.not_before = now + VIEW_PER_INSTANCE.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));
         state.forget_zones();
     }
@@ -337,6 +354,11 @@ impl TrackedInstance {
         TrackedInstance { instance, ..self }
     }
 
+    /// A panic uses only the instances with the lowest rank.
+    fn rank(&self) -> (bool, bool) {
+        (!self.instance.healthy, self.record.until.is_some() && self.record.is_unreachable)
+    }
+
     fn is_available(&self) -> bool {
         self.instance.healthy && self.record.until.is_none()
     }
@@ -373,17 +395,22 @@ impl BalancerState {
     }
 
     fn eject(&mut self, outliers: &OutlierSettings, places: Vec<usize>, now: Time) -> bool {
-        let already_ejected = self.tracked.iter().filter(|tracked| tracked.record.until.is_some()).count();
-        let allowed = outliers.most(self.tracked.len()).saturating_sub(already_ejected);
-        let mut ejected = 0;
+        let is_counted =
+            |tracked: &&TrackedInstance| tracked.record.until.is_some() && !tracked.record.is_unreachable;
+        let mut allowed =
+            outliers.most(self.tracked.len()).saturating_sub(self.tracked.iter().filter(is_counted).count());
+        let mut changed = false;
         for place in places {
-            let record = &mut self.tracked[place].record;
-            if ejected < allowed && record.until.is_none() {
+            let TrackedInstance { member, record, .. } = &mut self.tracked[place];
+            // An instance that accepts no connection takes no load off the others, so the limit does not apply.
+            let is_unreachable = member.is_unreachable();
+            if (is_unreachable || allowed > 0) && record.until.is_none() {
                 outliers.eject(record, now);
-                ejected += 1;
+                (record.is_unreachable, changed) = (is_unreachable, true);
+                allowed -= usize::from(!is_unreachable);
             }
         }
-        ejected > 0
+        changed
     }
 
     /// When the next check is due.
@@ -433,7 +460,15 @@ impl Call {
     /// Ends the call.
     pub fn end(mut self, now: Time, outcome: Outcome) {
         self.ended = true;
+        self.member.set_unreachable(false);
         self.member.end(self.begun, now, outcome);
+    }
+
+    /// Ends the call as a failure, because the instance accepted no connection. Any number of such instances can be ejected.
+    pub fn end_unreachable(mut self, now: Time) {
+        self.ended = true;
+        self.member.set_unreachable(true);
+        self.member.end(self.begun, now, Outcome::Failure);
     }
 }
 

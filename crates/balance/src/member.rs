@@ -134,6 +134,8 @@ pub struct Member {
     warming: AtomicU64,
     counted: AtomicU64,
     ejection_due: AtomicBool,
+    /// Its last call got no connection.
+    unreachable: AtomicBool,
 }
 
 impl Member {
@@ -150,6 +152,7 @@ impl Member {
             warming: AtomicU64::new(WARM),
             counted: AtomicU64::new(0),
             ejection_due: AtomicBool::new(false),
+            unreachable: AtomicBool::new(false),
         }
     }
 
@@ -232,6 +235,14 @@ impl Member {
             }
             Outcome::Cancelled => self.latency.raise(now, latency, decay),
         }
+    }
+
+    pub(crate) fn set_unreachable(&self, unreachable: bool) {
+        self.unreachable.store(unreachable, Relaxed);
+    }
+
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.unreachable.load(Relaxed)
     }
 
     fn failed(&self, now: Time) {

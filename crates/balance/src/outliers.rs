@@ -55,6 +55,8 @@ impl Default for OutlierSettings {
 pub(crate) struct Record {
     /// Until when it is ejected.
     pub(crate) until: Option<Time>,
+    /// It was last ejected because it accepted no connection.
+    pub(crate) is_unreachable: bool,
     times: u32,
 }
 

@@ -14,6 +14,7 @@ mod installing;
 mod locks;
 mod snapshot;
 mod members;
+mod routes;
 mod proxy;
 mod services;
 mod top;
@@ -34,6 +35,7 @@ pub use log::*;
 pub use members::*;
 pub use mirrors::*;
 pub use proxy::*;
+pub use routes::*;
 pub use services::*;
 pub use shared::*;
 pub use snapshot::*;
@@ -125,6 +127,9 @@ pub enum Command {
     Service(ServiceCommand),
     /// Run a command as a service instance, registered while the command runs and its health check passes
     Run(RunServiceArgs),
+    /// Store and examine the route tables of proxies
+    #[command(subcommand)]
+    Route(RouteCommand),
     /// Apply several operations atomically if all guards hold
     Txn(TxnArgs),
     /// Show and change who may access a node

@@ -67,6 +67,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Acl(args) => block_on(command::acl::acl(&shared, args)),
         Command::Quota(args) => block_on(command::acl::quota(&shared, args)),
         Command::Service(args) => block_on(command::service::run(&shared, args)),
+        Command::Route(args) => block_on(command::route::run(&shared, args)),
         Command::Run(args) => block_on(command::run_service::run(&shared, args)),
         Command::Session(args) => block_on(command::session::run(&shared, args)),
         Command::Cell(args) => block_on(command::cells::cell(&shared, args)),

@@ -85,8 +85,21 @@ impl Server {
     /// within a tokio runtime, which runs the tasks for TCP, for forwarding and for following the directory;
     /// UDP has its own threads.
     pub async fn start(settings: Settings, directory: impl Directory) -> Result<Server, StartError> {
+        Self::start_as(settings, directory, false).await
+    }
+
+    /// The same, but another process of this user may listen on the addresses too, so that one can replace the other without a gap.
+    pub async fn start_shared(settings: Settings, directory: impl Directory) -> Result<Server, StartError> {
+        Self::start_as(settings, directory, true).await
+    }
+
+    async fn start_as(
+        settings: Settings,
+        directory: impl Directory,
+        is_shared: bool,
+    ) -> Result<Server, StartError> {
         let zone = Arc::new(Zone::new(&settings)?);
-        let sockets = listen(&settings)?;
+        let sockets = listen(&settings, is_shared)?;
         let counters = Arc::new(Counters::default());
         let updater = TableUpdater::new(directory, zone, counters.clone()).await;
         let mut server = Server {
@@ -160,15 +173,15 @@ impl Drop for Server {
     }
 }
 
-fn listen(settings: &Settings) -> Result<Vec<Sockets>, StartError> {
+fn listen(settings: &Settings, is_shared: bool) -> Result<Vec<Sockets>, StartError> {
     let listen = |&address: &SocketAddr| {
         let tries = if address.port() == 0 { TRIES } else { 1 };
-        let mut result = Sockets::bind(address, settings);
+        let mut result = Sockets::bind(address, settings, is_shared);
         for _ in 1..tries {
             if result.is_ok() {
                 break;
             }
-            result = Sockets::bind(address, settings);
+            result = Sockets::bind(address, settings, is_shared);
         }
         result.map_err(|error| StartError::Listen { address, error })
     };
@@ -176,15 +189,15 @@ fn listen(settings: &Settings) -> Result<Vec<Sockets>, StartError> {
 }
 
 impl Sockets {
-    fn bind(address: SocketAddr, settings: &Settings) -> io::Result<Sockets> {
-        let many = settings.udp_threads.get() > 1;
+    fn bind(address: SocketAddr, settings: &Settings, is_shared: bool) -> io::Result<Sockets> {
+        let many = is_shared || settings.udp_threads.get() > 1;
         let first = udp_socket(address, many)?;
         let address = first.local_addr()?;
         let mut udp = vec![first];
         for _ in 1..settings.udp_threads.get() {
             udp.push(udp_socket(address, many)?);
         }
-        Ok(Sockets { address, udp, tcp: tcp_listener(address)? })
+        Ok(Sockets { address, udp, tcp: tcp_listener(address, is_shared)? })
     }
 }
 
@@ -198,9 +211,10 @@ fn udp_socket(address: SocketAddr, one_of_many: bool) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-fn tcp_listener(address: SocketAddr) -> io::Result<TcpListener> {
+fn tcp_listener(address: SocketAddr, is_shared: bool) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
+    socket.set_reuse_port(is_shared)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.listen(128)?;

@@ -53,7 +53,7 @@ pub struct Instance {
     pub tags: BTreeSet<String>,
     /// The strings `key=value` for its TXT record.
     pub metadata: BTreeMap<String, String>,
-    /// Whether it is healthy. Answers for the service and its tags contain only healthy instances, unless there
+    /// Whether it is healthy. Answers for tags contain only healthy instances. So do those for the service, unless there
     /// are none: see [`NoneHealthy`](crate::NoneHealthy).
     pub healthy: bool,
 }

@@ -13,12 +13,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
+use crate::proxy_protocol::{self, Ends};
 use crate::request::client::ConnectionSlot;
 use crate::request::{connection, tunnel};
+use crate::router::Router;
 use crate::settings::Mode;
 use crate::shared::Permit;
 use crate::stage::{Stage, reached};
-use crate::upstream::directory::Directory;
 use crate::worker::Worker;
 
 /// Connections that the kernel holds until they are accepted.
@@ -39,11 +40,36 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
+/// Whether some socket listens on this address.
+pub(crate) fn is_taken(address: SocketAddr) -> bool {
+    let bound = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))
+        .and_then(|socket| socket.set_reuse_address(true).and_then(|()| socket.bind(&address.into())));
+    bound.is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
+}
+
+/// Where a connection comes from. A load balancer that the proxy trusts must tell that.
+async fn ends_of(worker: &Worker, tcp: &mut TcpStream, client: SocketAddr) -> Option<Ends> {
+    let (shared, own) = (&worker.shared, Ends { client, server: tcp.local_addr().ok()? });
+    if !shared.options.proxy_protocol_from.iter().any(|network| network.contains(&client.ip().to_canonical()))
+    {
+        return Some(own);
+    }
+    let told = tokio::time::timeout(shared.settings.times.head, proxy_protocol::receive(tcp, own))
+        .await
+        .ok()
+        .flatten();
+    if told.is_none() {
+        worker.counts().refused.fetch_add(1, Relaxed);
+        tracing::debug!(%client, "a connection did not begin with a header of the PROXY protocol");
+    }
+    told
+}
+
 /// Accepts the connections of one worker.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     pub(crate) worker: Arc<Worker>,
-    pub(crate) directory: Arc<Directory>,
+    pub(crate) router: Arc<Router>,
 }
 
 impl Acceptor {
@@ -108,7 +134,7 @@ impl Acceptor {
     }
 
     /// Starts a task for a new connection, unless there are too many.
-    fn serve(&self, tcp: TcpStream, client: SocketAddr, alive: mpsc::Sender<()>) {
+    fn serve(&self, mut tcp: TcpStream, client: SocketAddr, alive: mpsc::Sender<()>) {
         let shared = &self.worker.shared;
         let Some(permit) =
             Permit::take(shared, |shared| &shared.connections, shared.settings.limits.connections)
@@ -119,24 +145,24 @@ impl Acceptor {
         self.worker.counts().connections.fetch_add(1, Relaxed);
         // This fails if the client is gone already, and then reading from it fails too.
         let _ = tcp.set_nodelay(true);
-        let (worker, directory) = (Arc::clone(&self.worker), Arc::clone(&self.directory));
+        let (worker, router) = (Arc::clone(&self.worker), Arc::clone(&self.router));
         let slot = ConnectionSlot { _permit: permit, _alive: alive };
         tokio::spawn(async move {
-            match worker.shared.settings.mode {
-                Mode::Http => connection::serve(worker, directory, tcp, client, slot).await,
-                Mode::Tcp | Mode::Udp { .. } => {
-                    tunnel::serve_tcp(worker, directory, tcp, client).await;
-                    drop(slot);
-                }
+            let Some(ends) = ends_of(&worker, &mut tcp, client).await else { return };
+            if worker.shared.settings.mode == Mode::Http {
+                connection::serve(worker, router, tcp, ends.client, slot).await;
+            } else if let Some(directory) = router.only() {
+                tunnel::serve_tcp(worker, &directory, tcp, ends).await;
+                drop(slot);
             }
         });
     }
 
     /// Closes what has exceeded its time, on both sides of the proxy.
     fn sweep(&self) {
-        for endpoint in self.directory.endpoints().values() {
-            endpoint.sweep(&self.worker);
-        }
+        self.router.for_each_directory(|directory| {
+            directory.endpoints().values().for_each(|it| it.sweep(&self.worker))
+        });
         self.worker.check_connections();
     }
 }

@@ -27,6 +27,11 @@ impl IdleTimeout {
         self.waiting_since = None;
     }
 
+    /// Bytes have moved in the other direction at this time. Returns whether that extends the wait.
+    pub(crate) fn moved_at(&mut self, time: Instant) -> bool {
+        self.waiting_since.as_mut().filter(|since| **since < time).map(|since| *since = time).is_some()
+    }
+
     /// Ready when the reader has waited longer than the limit.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let ends = *self.waiting_since.get_or_insert_with(Instant::now) + self.limit;

@@ -3,7 +3,7 @@
 //!
 //! A [`tokio::sync::watch`] channel of [`Upstreams`] tells the proxy which instances there are. A new
 //! instance gets requests immediately, and an instance that leaves the list finishes its requests in flight.
-//! [`Followed`] builds the list from the registry of a cell.
+//! [`Followed`] builds the list from the registry of a cell. A [`Source`] also follows route tables and elections.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -29,7 +29,7 @@
 //! 2. `request::connection` detects which protocol the client speaks. `message::framing` validates HTTP/1
 //!    before hyper parses it, and refuses input that another parser could read differently.
 //!    `downstream::connection_state` records I/O activity, and a connection that exceeds a timeout is closed.
-//! 3. `request::exchange` checks the head, removes hop-by-hop headers, adds the forwarding headers, and
+//! 3. `request::exchange` checks the head, asks the `router` for its route, removes hop-by-hop headers, adds the forwarding headers, and
 //!    counts the request.
 //! 4. `request::forward` lets `upstream::directory` pick an instance, and sends the request through that
 //!    instance's `upstream::endpoint`. HTTP/1.1 uses `upstream::http1`. HTTP/2 uses hyper, on connections
@@ -43,34 +43,46 @@
 
 // Each module uses only modules above it. `cargo xtask tidy` checks this.
 mod settings;
+mod options;
 mod clock;
 mod timer;
 mod executor;
 mod idle_timeout;
 mod metrics;
 mod failure_log;
+mod access_log;
+mod proxy_protocol;
+mod term;
 mod stage;
 mod stream;
+mod certificates;
 mod tls;
 mod message;
 mod downstream;
 mod shared;
 mod worker;
 mod upstream;
+mod catalog;
+mod router;
 mod request;
 mod udp;
 mod acceptor;
 mod admin;
-mod proxy;
 mod registry;
+mod source;
+mod proxy;
 
 pub use bramah_balance::Instance;
-pub use metrics::{Figures, InstanceFigures};
+pub use bramah_routes as routes;
+pub use ipnet::IpNet;
+pub use metrics::{Figures, InstanceFigures, RouteFigures};
+pub use options::{Options, ProxyProtocol};
 pub use proxy::{Proxy, StartError, Stopped};
 pub use registry::{Chosen, Followed, NameError};
 pub use settings::{
     HashBy, Limits, Mode, PolicyKind, Retries, Settings, Times, TlsSettings, UpstreamHttp,
     UpstreamTlsSettings,
 };
+pub use source::{Source, SourceError, SourceOptions, Wanted};
 pub use tls::TlsError;
 pub use upstream::directory::{Upstream, Upstreams};

@@ -32,9 +32,56 @@ pub(crate) struct Counts {
 
 impl Counts {
     pub(crate) fn answered(&self, status: http::StatusCode) {
-        let class = usize::from(status.as_u16() / 100).clamp(1, 5) - 1;
-        self.answers[class].fetch_add(1, Relaxed);
+        self.answers[class_of(status)].fetch_add(1, Relaxed);
     }
+}
+
+fn class_of(status: http::StatusCode) -> usize {
+    usize::from(status.as_u16() / 100).clamp(1, 5) - 1
+}
+
+/// The counters of a route.
+#[derive(Debug, Default)]
+pub(crate) struct RouteCounts {
+    answers: [AtomicU64; 5],
+    latency: Histogram,
+}
+
+impl RouteCounts {
+    pub(crate) fn answered(&self, status: http::StatusCode, latency: std::time::Duration) {
+        self.answers[class_of(status)].fetch_add(1, Relaxed);
+        self.latency.record(latency);
+    }
+
+    /// `None` before the first request.
+    pub(crate) fn figures(&self, name: &str) -> Option<RouteFigures> {
+        let answers = self.answers.each_ref().map(|count| count.load(Relaxed));
+        let latency = (answers != [0; 5]).then(|| self.latency.values())?;
+        let (latency_classes, latency_count) = (latency.buckets().collect(), latency.count());
+        Some(RouteFigures {
+            name: name.to_owned(),
+            answers,
+            latency_classes,
+            latency_count,
+            latency_sum_us: latency.sum_us,
+        })
+    }
+}
+
+/// The requests of one route.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct RouteFigures {
+    /// Its name.
+    pub name: String,
+    /// Responses by status class, from 1xx to 5xx.
+    pub answers: [u64; 5],
+    /// As in [`InstanceFigures`], but from the start of the request.
+    pub latency_classes: Vec<(u64, u64)>,
+    /// The total number of responses.
+    pub latency_count: u64,
+    /// The sum of their latencies, in microseconds.
+    pub latency_sum_us: u64,
 }
 
 /// One worker's counters of an endpoint.
@@ -92,16 +139,31 @@ pub struct Figures {
     pub datagrams_lost: u64,
     /// How often an instance was ejected because it failed.
     pub ejections: u64,
-    /// Whether the proxy is in panic mode: so few instances are healthy that it uses all of them.
+    /// Whether the proxy is in panic mode: so few instances work that it uses failing ones.
     pub panics: bool,
     /// The instances.
     pub instances: Vec<InstanceFigures>,
+    /// The routes of the table that have had a request.
+    pub routes: Vec<RouteFigures>,
+    /// For how long the routes and instances have not been confirmed by the cell.
+    pub stale_seconds: u64,
+    /// Whether the table in the cell is invalid or missing, so that the proxy uses the previous one.
+    pub table_invalid: bool,
+    /// Whether the state folder cannot be written.
+    pub state_failing: bool,
+    /// Whether the TLS files cannot be used, so that the proxy uses the previous ones.
+    pub tls_failing: bool,
+    /// Lines that could not be written to the access log.
+    pub access_log_lost: u64,
 }
 
 /// One instance as a proxy sees it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct InstanceFigures {
+    /// With a route table: the service or leader that it belongs to.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub backend: String,
     /// The instance name.
     pub id: String,
     /// Its address.
@@ -164,7 +226,7 @@ impl Figures {
             (
                 "panic",
                 Kind::Gauge,
-                "1 if health is ignored because too few instances are healthy",
+                "1 if failing instances get calls because too few others work",
                 u64::from(self.panics),
             ),
             ("connections_total", Kind::Counter, "Connections accepted", self.connections),
@@ -220,6 +282,31 @@ impl Figures {
                 self.datagrams_lost,
             ),
             ("ejections_total", Kind::Counter, "Ejections of failing instances", self.ejections),
+            (
+                "stale_seconds",
+                Kind::Gauge,
+                "Time since the cell confirmed the routes and instances",
+                self.stale_seconds,
+            ),
+            (
+                "table_invalid",
+                Kind::Gauge,
+                "1 if the route table in the cell cannot be used",
+                self.table_invalid.into(),
+            ),
+            (
+                "state_failing",
+                Kind::Gauge,
+                "1 if the state folder cannot be written",
+                self.state_failing.into(),
+            ),
+            ("tls_failing", Kind::Gauge, "1 if the TLS files cannot be used", self.tls_failing.into()),
+            (
+                "access_log_lost_total",
+                Kind::Counter,
+                "Lines missing from the access log",
+                self.access_log_lost,
+            ),
         ] {
             text.single(name, kind, help, value);
         }
@@ -228,7 +315,27 @@ impl Figures {
             text.sample("answers_total", &[("class", format!("{class}xx").as_str())], count);
         }
         self.write_instances(&mut text);
+        self.write_routes(&mut text);
         text.finish()
+    }
+
+    fn write_routes(&self, text: &mut MetricsText) {
+        text.begin("route_answers_total", Kind::Counter, "Responses of a route by status class");
+        for route in &self.routes {
+            for (class, count) in (1..).zip(route.answers) {
+                text.sample(
+                    "route_answers_total",
+                    &[("route", &route.name), ("class", &format!("{class}xx"))],
+                    count,
+                );
+            }
+        }
+        let name = "route_latency_seconds";
+        text.begin(name, Kind::Histogram, "Time until the response of a route started");
+        for one in &self.routes {
+            let buckets = one.latency_classes.iter().copied();
+            text.histogram(name, &[("route", &one.name)], buckets, one.latency_count, one.latency_sum_us);
+        }
     }
 
     fn write_instances(&self, text: &mut MetricsText) {
@@ -275,8 +382,12 @@ impl InstanceFigures {
         }
     }
 
-    fn labels(&self) -> [(&str, &str); 2] {
+    fn labels(&self) -> Vec<(&str, &str)> {
+        let backend = Some(("backend", self.backend.as_str())).filter(|_| !self.backend.is_empty());
         [("instance", self.id.as_str()), ("address", self.address.as_str())]
+            .into_iter()
+            .chain(backend)
+            .collect()
     }
 }
 

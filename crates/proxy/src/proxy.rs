@@ -10,14 +10,19 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 use crate::acceptor::{self, Acceptor};
-use crate::admin;
+use crate::access_log::AccessLog;
+use crate::admin::{self, Observed};
+use crate::catalog::Catalog;
 use crate::metrics::Figures;
+use crate::options::Options;
+use crate::router::Router;
 use crate::settings::{Mode, Settings};
 use crate::shared::Shared;
+use crate::source::Source;
 use crate::stage::{Stage, reached};
 use crate::tls::{self, TlsError};
 use crate::udp;
-use crate::upstream::directory::{Directory, Upstreams};
+use crate::upstream::directory::Upstreams;
 use crate::worker::Worker;
 
 /// Why a proxy did not start.
@@ -41,6 +46,14 @@ pub enum StartError {
     /// A setting is invalid.
     #[error("{0}")]
     Setting(&'static str),
+    /// The access log cannot be opened.
+    #[error("cannot open the access log {}: {error}", path.display())]
+    AccessLog {
+        /// The file.
+        path: std::path::PathBuf,
+        /// The reason.
+        error: io::Error,
+    },
 }
 
 fn way_out(error: &io::Error) -> &'static str {
@@ -69,7 +82,8 @@ pub enum Stopped {
 #[derive(Debug)]
 pub struct Proxy {
     shared: Arc<Shared>,
-    directory: Arc<Directory>,
+    observed: Observed,
+    shares_port: bool,
     address: SocketAddr,
     admin: Option<SocketAddr>,
     threads: Vec<JoinHandle<()>>,
@@ -96,36 +110,53 @@ impl Proxy {
         settings: Settings,
         upstreams: watch::Receiver<Arc<Upstreams>>,
     ) -> Result<Self, StartError> {
-        if settings.workers == 0 {
-            return Err(StartError::Setting("a proxy needs at least one worker"));
+        Self::start_with(settings, Options::default(), &Source::of_lists(upstreams)).await
+    }
+
+    /// Starts a proxy that gets its routes and instances from a source. If that is closed, it continues with the last ones.
+    ///
+    /// # Errors
+    ///
+    /// As [`Proxy::start`].
+    pub async fn start_with(
+        settings: Settings,
+        options: Options,
+        source: &Source,
+    ) -> Result<Self, StartError> {
+        if let Some(problem) = contradiction(&settings, &options, source) {
+            return Err(StartError::Setting(problem));
         }
-        if settings.limits.head_bytes < 8_192 {
-            return Err(StartError::Setting(
-                "the request head limit is less than 8 KiB, which is too small for browsers",
-            ));
-        }
-        if matches!(settings.mode, Mode::Udp { .. })
-            && (settings.tls.is_some() || settings.upstream_tls.is_some())
-        {
-            return Err(StartError::Setting("TLS works only with TCP; datagrams are forwarded unchanged"));
-        }
+        let shares_port = match settings.mode {
+            Mode::Udp { .. } => std::net::UdpSocket::bind(settings.listen).is_err(),
+            Mode::Http | Mode::Tcp => acceptor::is_taken(settings.listen),
+        };
         let listeners = listen(&settings)?;
         let address = listeners[0].address(settings.listen)?;
-        let admin = settings.admin.map(listen_for_admin).transpose()?;
+        let admin = settings.admin.map(|address| listen_for_admin(address, shares_port)).transpose()?;
         let admin_address = match (&admin, settings.admin) {
             (Some(listener), Some(address)) => {
                 Some(listener.local_addr().map_err(|error| StartError::Listen { address, error })?)
             }
             _ => None,
         };
-        let shared = Arc::new(Shared::new(settings)?);
-        let directory = Arc::new(Directory::new(&shared.settings, shared.clock));
+        let open = |path: &std::path::PathBuf| {
+            AccessLog::open(path).map_err(|error| StartError::AccessLog { path: path.clone(), error })
+        };
+        let access_log = options.access_log.as_ref().map(open).transpose()?;
+        let shared = Arc::new(Shared::new(settings, options, access_log)?);
+        let (router, mut catalogs) = (Arc::new(Router::new(Arc::clone(&shared))), source.catalogs());
         // Before a client can connect, so that the first request finds an instance.
-        directory.update(&upstreams.borrow());
+        router.update(&catalogs.borrow_and_update());
+        let observed = Observed {
+            shared: Arc::clone(&shared),
+            router: Arc::clone(&router),
+            condition: source.condition(),
+        };
         let (ended, all_ended) = mpsc::channel(1);
         let mut proxy = Proxy {
             shared: Arc::clone(&shared),
-            directory: Arc::clone(&directory),
+            observed: observed.clone(),
+            shares_port,
             address,
             admin: admin_address,
             threads: Vec::new(),
@@ -133,13 +164,12 @@ impl Proxy {
         };
         for (number, listener) in listeners.into_iter().enumerate() {
             let worker = Arc::new(Worker::new(number, Arc::clone(&shared)));
-            let directory = Arc::clone(&directory);
-            proxy.threads.push(start_worker(worker, directory, listener, ended.clone())?);
+            proxy.threads.push(start_worker(worker, Arc::clone(&router), listener, ended.clone())?);
         }
-        tokio::spawn(follow(Arc::clone(&directory), shared.stage.subscribe(), upstreams));
+        tokio::spawn(follow(router, shared.stage.subscribe(), catalogs));
         tokio::spawn(tls::follow_files(Arc::clone(&shared.tls), shared.stage.subscribe()));
         if let Some(listener) = admin {
-            tokio::spawn(admin::serve(shared, directory, listener));
+            tokio::spawn(admin::serve(observed, listener));
         }
         Ok(proxy)
     }
@@ -156,7 +186,18 @@ impl Proxy {
 
     /// The proxy's metrics.
     pub fn figures(&self) -> Figures {
-        admin::figures(&self.shared, &self.directory)
+        admin::figures(&self.observed)
+    }
+
+    /// Whether another process listened on the address already. The two then share the clients, which is right only while one
+    /// replaces the other.
+    pub fn shares_port(&self) -> bool {
+        self.shares_port
+    }
+
+    /// Opens the access log again, after it was renamed.
+    pub fn reopen_access_log(&self) {
+        self.shared.access_log.iter().for_each(AccessLog::reopen);
     }
 
     /// Reloads the TLS files for new connections. The proxy also reloads them automatically, a second or two
@@ -185,6 +226,9 @@ impl Proxy {
         if !drained {
             // The workers' runtimes drop what is left, which takes a moment.
             let _ = tokio::time::timeout(BREAK_OFF_WITHIN, self.all_ended.recv()).await;
+        }
+        if let Some(log) = &self.shared.access_log {
+            let _ = tokio::time::timeout(BREAK_OFF_WITHIN, log.flush()).await;
         }
         if drained { Stopped::Drained } else { Stopped::BrokenOff { connections } }
     }
@@ -222,8 +266,53 @@ impl Listener {
     }
 }
 
-fn listen_for_admin(address: SocketAddr) -> Result<std::net::TcpListener, StartError> {
-    admin::listen(address).map_err(|error| StartError::Listen { address, error })
+fn contradiction(settings: &Settings, options: &Options, source: &Source) -> Option<&'static str> {
+    let has_certificate = settings.tls.is_some() || options.certificates.is_some();
+    let (is_http, is_udp) = (settings.mode == Mode::Http, matches!(settings.mode, Mode::Udp { .. }));
+    let table = Arc::clone(&source.catalogs().borrow().table);
+    let follows_leader = table.backends().any(|backend| matches!(backend, bramah_routes::Backend::Leader(_)));
+    let needs_streams =
+        options.access_log.is_some() || options.close_on_down || !options.proxy_protocol_from.is_empty();
+    [
+        (settings.workers == 0, "a proxy needs at least one worker"),
+        (
+            settings.limits.head_bytes < 8_192,
+            "the request head limit is less than 8 KiB, which is too small for browsers",
+        ),
+        (
+            is_udp && (has_certificate || settings.upstream_tls.is_some()),
+            "TLS works only with TCP; datagrams are forwarded unchanged",
+        ),
+        (
+            is_udp && (needs_streams || follows_leader),
+            "a leader, an access log, the PROXY protocol and closing connections work only with HTTP and TCP",
+        ),
+        (
+            !is_http && (source.has_table() || options.affinity_cookie.is_some()),
+            "routes and cookies work only with HTTP",
+        ),
+        (
+            settings.mode != Mode::Tcp && options.send_proxy_protocol.is_some(),
+            "the PROXY protocol is sent only in the mode tcp; HTTP instances get X-Forwarded-For",
+        ),
+        (
+            options.client_roots.is_some() && !has_certificate,
+            "client certificates need TLS, so give the proxy a certificate too",
+        ),
+        (
+            options.upstream_certificate.is_some() && settings.upstream_tls.is_none(),
+            "a certificate for instances needs TLS to them",
+        ),
+    ]
+    .into_iter()
+    .find_map(|(applies, problem)| applies.then_some(problem))
+}
+
+/// Only a proxy that replaces another may share its endpoint.
+fn listen_for_admin(address: SocketAddr, may_share: bool) -> Result<std::net::TcpListener, StartError> {
+    let is_free = may_share || !acceptor::is_taken(address);
+    let listener = if is_free { acceptor::listen(address) } else { Err(io::ErrorKind::AddrInUse.into()) };
+    listener.map_err(|error| StartError::Listen { address, error })
 }
 
 /// A listener for each worker, all on the same port.
@@ -239,7 +328,7 @@ fn listen(settings: &Settings) -> Result<Vec<Listener>, StartError> {
 
 fn start_worker(
     worker: Arc<Worker>,
-    directory: Arc<Directory>,
+    router: Arc<Router>,
     listener: Listener,
     ended: mpsc::Sender<()>,
 ) -> Result<JoinHandle<()>, StartError> {
@@ -250,10 +339,12 @@ fn start_worker(
     let thread = std::thread::Builder::new().name(name).spawn(move || {
         match listener {
             Listener::Streams(listener) => {
-                runtime.block_on(Acceptor { worker, directory }.run(listener, stage));
+                runtime.block_on(Acceptor { worker, router }.run(listener, stage));
             }
             Listener::Datagrams { socket, responses } => {
-                runtime.block_on(udp::serve(worker, directory, socket, responses, stage));
+                if let Some(directory) = router.only() {
+                    runtime.block_on(udp::serve(worker, directory, socket, responses, stage));
+                }
             }
         }
         drop(runtime);
@@ -262,26 +353,28 @@ fn start_worker(
     thread.map_err(StartError::Worker)
 }
 
-/// Updates the directory whenever the list of instances changes, and maintains its balancer.
+/// Updates the router whenever the catalog changes, and maintains its balancers.
 async fn follow(
-    directory: Arc<Directory>,
+    router: Arc<Router>,
     mut stage: watch::Receiver<Stage>,
-    mut upstreams: watch::Receiver<Arc<Upstreams>>,
+    mut catalogs: watch::Receiver<Arc<Catalog>>,
 ) {
     let mut tick = tokio::time::interval(MAINTAIN);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut sender_exists = true;
     loop {
         tokio::select! {
-            changed = upstreams.changed(), if sender_exists => match changed {
+            changed = catalogs.changed(), if sender_exists => match changed {
                 Ok(()) => {
-                    let now = upstreams.borrow_and_update().clone();
-                    directory.update(&now);
+                    let (router, now) = (Arc::clone(&router), catalogs.borrow_and_update().clone());
+                    if let Err(error) = tokio::task::spawn_blocking(move || router.update(&now)).await {
+                        tracing::error!(%error, "the proxy could not take over a change of its routes or instances");
+                    }
                 }
                 // The last list stays.
                 Err(_) => sender_exists = false,
             },
-            _ = tick.tick() => directory.maintain(),
+            _ = tick.tick() => router.for_each_directory(|directory| directory.maintain()),
             () = reached(&mut stage, Stage::Stopped) => return,
         }
     }

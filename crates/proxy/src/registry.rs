@@ -1,6 +1,6 @@
 //! Follows the instances of a service, in the registry of a cell (guarantee F-2) or by host names.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const LOOK_UP_AGAIN: Duration = Duration::from_secs(30);
 const CONCURRENT_LOOK_UPS: usize = 16;
 
 /// The addresses of host names, which have a port. A name that could not be found has none.
-type ResolvedNames = HashMap<String, Vec<SocketAddr>>;
+pub(crate) type ResolvedNames = HashMap<String, Vec<SocketAddr>>;
 
 /// The instances that a proxy forwards requests to.
 #[derive(Clone, Debug)]
@@ -62,7 +62,10 @@ impl Drop for Followed {
 impl Followed {
     /// Follows the registry. The first list has all instances with an IP address, and those whose host names
     /// resolve within 2 s. The others are added later.
-    pub async fn start(follower: Follower, chosen: Chosen) -> (Followed, watch::Receiver<Arc<Upstreams>>) {
+    pub async fn start(
+        follower: Follower,
+        mut chosen: Chosen,
+    ) -> (Followed, watch::Receiver<Arc<Upstreams>>) {
         let mut names = ResolvedNames::new();
         let named = chosen.names(&follower.snapshot());
         if let Ok(found) = timeout(LOOK_UP_LIMIT, look_up(named)).await {
@@ -103,7 +106,7 @@ impl Followed {
         }
         let mut snapshot = Snapshot::default();
         snapshot.services.insert("".into(), Arc::new(instances));
-        let chosen = Chosen { service: String::new(), tag: None };
+        let mut chosen = Chosen { service: String::new(), tag: None };
         let (lists, told) = watch::channel(Arc::new(chosen.list(&snapshot, &names)));
         let following = async move {
             let (_unchanging, snapshots) = watch::channel(Arc::new(snapshot));
@@ -114,15 +117,26 @@ impl Followed {
 }
 
 /// Host names with the addresses that were found for them.
-type LookUps = Vec<(String, Vec<SocketAddr>)>;
+pub(crate) type LookUps = Vec<(String, Vec<SocketAddr>)>;
+
+/// Turns descriptions of instances into lists of addresses.
+pub(crate) trait Lister {
+    type Input;
+    type Output: PartialEq;
+
+    /// The host names that must be resolved.
+    fn names(&self, input: &Self::Input) -> Vec<String>;
+
+    fn list(&mut self, input: &Self::Input, names: &ResolvedNames) -> Self::Output;
+}
 
 /// Sends a new list whenever the snapshot or an address changes.
-async fn follow<F: Future<Output = LookUps>>(
-    mut snapshots: watch::Receiver<Arc<Snapshot>>,
-    chosen: Chosen,
+pub(crate) async fn follow<L: Lister, F: Future<Output = LookUps>>(
+    mut snapshots: watch::Receiver<Arc<L::Input>>,
+    mut chosen: L,
     mut names: ResolvedNames,
     look_up: impl Fn(Vec<String>) -> F,
-    lists: watch::Sender<Arc<Upstreams>>,
+    lists: watch::Sender<Arc<L::Output>>,
 ) {
     let mut again = interval(LOOK_UP_AGAIN);
     again.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -150,7 +164,7 @@ async fn follow<F: Future<Output = LookUps>>(
         publish(&lists, chosen.list(&snapshot, &names));
         // Names that come during a look-up are looked up after it.
         if looking.is_none() {
-            let wanted = chosen.names(&snapshot);
+            let wanted = BTreeSet::from_iter(chosen.names(&snapshot));
             names.retain(|name, _| wanted.contains(name));
             let all = std::mem::take(&mut all_due);
             let open = wanted.into_iter().filter(|name| all || !names.contains_key(name)).collect::<Vec<_>>();
@@ -160,7 +174,7 @@ async fn follow<F: Future<Output = LookUps>>(
 }
 
 /// Sends this list if it differs from the last one.
-fn publish(lists: &watch::Sender<Arc<Upstreams>>, list: Upstreams) {
+fn publish<T: PartialEq>(lists: &watch::Sender<Arc<T>>, list: T) {
     lists.send_if_modified(|last| {
         let changed = **last != list;
         if changed {
@@ -170,7 +184,7 @@ fn publish(lists: &watch::Sender<Arc<Upstreams>>, list: Upstreams) {
     });
 }
 
-async fn look_up(open: Vec<String>) -> LookUps {
+pub(crate) async fn look_up(open: Vec<String>) -> LookUps {
     let found = futures_util::stream::iter(open).map(|name| async move {
         let found = timeout(LOOK_UP_LIMIT, tokio::net::lookup_host(name.clone())).await;
         let addresses = found.ok().and_then(Result::ok).map_or_else(Vec::new, Iterator::collect);
@@ -204,29 +218,49 @@ impl Chosen {
         };
         snapshot.instances(&self.service).filter(is_chosen)
     }
+}
+
+impl Lister for Chosen {
+    type Input = Snapshot;
+    type Output = Upstreams;
 
     fn names(&self, snapshot: &Snapshot) -> Vec<String> {
-        let named = self.instances(snapshot).filter(|one| one.instance.address.parse::<IpAddr>().is_err());
-        named.map(|one| one.instance.authority()).collect()
+        self.instances(snapshot).filter_map(|one| name_of(&one.instance)).collect()
     }
 
-    fn list(&self, snapshot: &Snapshot, names: &ResolvedNames) -> Upstreams {
-        let upstreams = |one: &Arc<Registered>| {
-            let described = &one.instance;
-            let addresses = match described.address.parse::<IpAddr>() {
-                Ok(address) => vec![SocketAddr::new(address, described.port)],
-                Err(_) => names.get(&described.authority()).cloned().unwrap_or_default(),
-            };
-            let instance = Instance {
-                weight: described.weight,
-                zone: described.zone.as_deref().unwrap_or_default().into(),
-                healthy: described.health.serves(),
-                ..Instance::new(Arc::clone(&one.id))
-            };
-            one_per_address(instance, addresses)
-        };
-        Upstreams { instances: self.instances(snapshot).flat_map(upstreams).collect() }
+    fn list(&mut self, snapshot: &Snapshot, names: &ResolvedNames) -> Upstreams {
+        Upstreams {
+            instances: self
+                .instances(snapshot)
+                .flat_map(|one| upstreams_of(&one.id, &one.instance, names))
+                .collect(),
+        }
     }
+}
+
+/// The host name and port of an instance, unless it has an IP address.
+pub(crate) fn name_of(described: &Described) -> Option<String> {
+    described.address.parse::<IpAddr>().is_err().then(|| described.authority())
+}
+
+/// An instance with a host name keeps that as its address for the balancer, and TLS verifies it.
+pub(crate) fn upstreams_of(
+    id: &Arc<str>,
+    described: &Described,
+    names: &ResolvedNames,
+) -> impl Iterator<Item = Upstream> + use<> {
+    let addresses = match described.address.parse::<IpAddr>() {
+        Ok(address) => vec![SocketAddr::new(address, described.port)],
+        Err(_) => names.get(&described.authority()).cloned().unwrap_or_default(),
+    };
+    let instance = Instance {
+        weight: described.weight,
+        zone: described.zone.as_deref().unwrap_or_default().into(),
+        healthy: described.health.serves(),
+        address: name_of(described).unwrap_or_default().into(),
+        id: Arc::clone(id),
+    };
+    one_per_address(instance, addresses)
 }
 
 /// Turns each address of a host name into an instance of its own, because some may answer when others do not.
@@ -302,17 +336,21 @@ mod tests {
         heavy.instance = heavy.instance.with_weight(7).in_zone("north");
         let mut critical = said("critical", 1);
         critical.instance = critical.instance.unhealthy();
+        let named = |id: &str, name: &str, number| Upstream {
+            instance: Instance::new(id).at(name),
+            address: address(number),
+        };
         let expected = vec![
             critical,
             heavy,
-            said("named", 9),
-            said("two/10.0.0.7:80", 7),
-            said("two/10.0.0.8:80", 8),
+            named("named", "a.example:80", 9),
+            named("two/10.0.0.7:80", "d.example:80", 7),
+            named("two/10.0.0.8:80", "d.example:80", 8),
             said("warning", 4),
         ];
         assert_eq!(web(None).list(&all, &names), Upstreams { instances: expected });
         assert_eq!(ids(&web(Some("new")).list(&all, &names)), ["named"]);
-        let other = Chosen { service: "other".into(), tag: None };
+        let mut other = Chosen { service: "other".into(), tag: None };
         assert_eq!(other.list(&all, &names), Upstreams::default());
         assert_eq!(web(None).names(&all), ["a.example:80", "d.example:80", "b.example:80", "c.example:80"]);
     }

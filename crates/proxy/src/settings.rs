@@ -9,6 +9,7 @@ use bramah_balance::{
     Automatic, BudgetSettings, LeastRequest, Maglev, OutlierSettings, Policy, Random, Ring, RoundRobin,
     SlowStart, SmoothWeighted, TwoChoices, WeightedRandom,
 };
+use bramah_routes::HashKey;
 use http::HeaderName;
 
 /// A proxy's settings. `Settings::default()` listens on a free loopback port.
@@ -113,6 +114,16 @@ pub enum HashBy {
     Cookie(Arc<str>),
 }
 
+impl From<HashKey> for HashBy {
+    fn from(key: HashKey) -> Self {
+        match key {
+            HashKey::Header(name) => HashBy::Header(name),
+            HashKey::Cookie(name) => HashBy::Cookie(name),
+            HashKey::Source => HashBy::Source,
+        }
+    }
+}
+
 /// A load balancing policy. `docs/balancing.md` says which one to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -147,6 +158,31 @@ pub enum PolicyKind {
 const EXCESS: f64 = 0.25;
 
 impl PolicyKind {
+    /// The policy with one of the names in [`bramah_routes::POLICIES`].
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        use PolicyKind::*;
+        let kinds = [
+            Automatic,
+            RoundRobin,
+            Random,
+            SmoothWeighted,
+            WeightedRandom,
+            LeastRequest,
+            TwoChoices,
+            PeakEwma,
+            Maglev,
+            Ring,
+            BoundedMaglev,
+            BoundedRing,
+        ];
+        bramah_routes::POLICIES.into_iter().zip(kinds).find(|(known, _)| *known == name).map(|(_, kind)| kind)
+    }
+
+    /// Whether it picks by a [key](HashBy).
+    pub fn hashes(self) -> bool {
+        matches!(self, Self::Maglev | Self::Ring | Self::BoundedMaglev | Self::BoundedRing)
+    }
+
     /// Creates the policy, without any instances.
     pub fn policy(self, seed: u64) -> Box<dyn Policy> {
         match self {

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use bramah_balance::{RandomSource, RetryBudget};
+use bramah_balance::RandomSource;
 use tokio::sync::watch;
 
+use crate::access_log::AccessLog;
 use crate::clock::Clock;
 use crate::metrics::Counts;
+use crate::options::Options;
 use crate::settings::Settings;
 use crate::stage::Stage;
 use crate::tls::{Tls, TlsError};
@@ -17,7 +19,8 @@ use crate::tls::{Tls, TlsError};
 pub(crate) struct Shared {
     pub(crate) settings: Settings,
     pub(crate) clock: Clock,
-    pub(crate) budget: RetryBudget,
+    pub(crate) options: Options,
+    pub(crate) access_log: Option<AccessLog>,
     pub(crate) random: RandomSource,
     /// Connections of clients now.
     pub(crate) connections: AtomicUsize,
@@ -30,11 +33,16 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(settings: Settings) -> Result<Self, TlsError> {
-        let tls = Arc::new(Tls::new(&settings)?);
+    pub(crate) fn new(
+        settings: Settings,
+        options: Options,
+        access_log: Option<AccessLog>,
+    ) -> Result<Self, TlsError> {
+        let tls = Arc::new(Tls::new(&settings, &options)?);
         Ok(Shared {
             clock: Clock::start(),
-            budget: RetryBudget::new(settings.retries.budget),
+            options,
+            access_log,
             random: RandomSource::seeded(settings.seed),
             connections: AtomicUsize::new(0),
             requests: AtomicUsize::new(0),

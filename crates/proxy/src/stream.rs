@@ -24,6 +24,12 @@ impl Stream {
         }
     }
 
+    /// The certificate of the other side, in DER.
+    pub(crate) fn peer_certificate(&self) -> Option<&[u8]> {
+        let Stream::Tls(tls) = self else { return None };
+        Some(tls.get_ref().1.peer_certificates()?.first()?)
+    }
+
     /// Whether the TLS handshake chose HTTP/2.
     pub(crate) fn agreed_on_h2(&self) -> bool {
         match self {

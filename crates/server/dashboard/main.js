@@ -17,6 +17,7 @@ import { Files } from "./files/view.js";
 import { Keyspace } from "./keyspace/view.js";
 import { Cells } from "./lists/cells.js";
 import { Locks } from "./lists/locks.js";
+import { Routes } from "./lists/routes.js";
 import { Services } from "./lists/services.js";
 import { Sessions } from "./lists/sessions.js";
 
@@ -27,6 +28,7 @@ const VIEWS = [
   { name: "locks", title: "Locks", View: Locks },
   { name: "sessions", title: "Sessions", View: Sessions },
   { name: "services", title: "Services", View: Services },
+  { name: "routes", title: "Routes", View: Routes },
   { name: "keys", title: "Keys", View: Keyspace },
   { name: "cells", title: "Cells", View: Cells },
 ];

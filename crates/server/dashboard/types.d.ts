@@ -131,6 +131,15 @@ export interface Service {
   passing: number;
   warning: number;
   critical: number;
+  unchecked?: boolean;
+}
+
+export interface Route {
+  name: string;
+  host: string;
+  path: string;
+  redirect: string | null;
+  to: { description: string; service: string | null; weight: number; serving: string[] }[];
 }
 
 export interface Instance {
@@ -178,7 +187,9 @@ export interface Answers {
   sessions: { sessions: Session[]; more: boolean };
   "sessions/": SessionDetails;
   services: { services: Service[] };
-  "services/": { instances: Instance[] };
+  "services/": { instances: Instance[]; unchecked?: boolean };
+  routes: { tables: string[] };
+  "routes/": { error: string | null; count: number; routes: Route[] };
   keyspace: {
     revision: number;
     compacted: number;

@@ -13,8 +13,20 @@ use serde::{Deserialize, Serialize};
 pub const ROOT: &str = "/services";
 /// Maximum size of an encoded instance in bytes.
 pub const MAX_INSTANCE_BYTES: usize = 16 << 10;
-/// Maximum length of a service, instance, tag or zone name in bytes. This is the length limit of a DNS label.
+/// Maximum length of a service or zone name in bytes. This is the length limit of a DNS label.
 pub const MAX_NAME_BYTES: usize = 63;
+/// Maximum length of an instance ID in bytes.
+pub const MAX_ID_BYTES: usize = 200;
+/// Maximum length of a tag in bytes.
+pub const MAX_TAG_BYTES: usize = 512;
+/// While a file with this prefix and an instance's ID exists beside it, readers take the instance's weight for 0.
+pub const DRAINED: &str = ".drained.";
+/// The metadata key with the port that a check connects to, if that is not the instance's own.
+pub const CHECK_PORT: &str = "check-port";
+/// The metadata key that makes a check use TLS, without verifying the certificate. Its value is `true`.
+pub const CHECK_TLS: &str = "check-tls";
+/// The metadata key with the name that a check sends as `Host` and in the TLS handshake.
+pub const CHECK_HOST: &str = "check-host";
 /// Maximum length of a host name in bytes.
 pub const MAX_ADDRESS_BYTES: usize = 253;
 /// Maximum weight: the limit of DNS, which also keeps sums of weights from overflowing.
@@ -49,7 +61,7 @@ pub struct Instance {
     /// The zone it is in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// Tags to select instances by. Each is a DNS label.
+    /// Tags to select instances by. Those that are DNS labels get a name in DNS.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<String>,
     /// Further information.
@@ -195,7 +207,7 @@ impl Instance {
             valid_name("zone", zone)?;
         }
         count("tags", self.tags.len(), MAX_TAGS)?;
-        self.tags.iter().try_for_each(|tag| valid_name("tag", tag))?;
+        self.tags.iter().try_for_each(|tag| valid_tag(tag))?;
         count("metadata", self.metadata.len(), MAX_METADATA)?;
         self.metadata.iter().try_for_each(|(key, value)| valid_metadata(key, value))?;
         self.check.as_ref().map_or(Ok(()), Check::validate)
@@ -306,7 +318,7 @@ pub fn service_path(service: &str) -> Result<String, Invalid> {
 /// # Errors
 /// If one of the names is invalid.
 pub fn instance_path(service: &str, id: &str) -> Result<String, Invalid> {
-    valid_name("instance", id)?;
+    valid_id(id)?;
     Ok(format!("{}/{id}", service_path(service)?))
 }
 
@@ -314,10 +326,73 @@ pub fn instance_path(service: &str, id: &str) -> Result<String, Invalid> {
 #[must_use]
 pub fn of_path(path: &str) -> Option<(&str, &str)> {
     let (service, id) = path.strip_prefix(ROOT)?.strip_prefix('/')?.split_once('/')?;
-    (is_name(service) && is_name(id)).then_some((service, id))
+    (is_name(service) && is_id(id)).then_some((service, id))
 }
 
-/// Whether this is a valid name for a service, an instance, a tag or a zone: a DNS label in lower case.
+/// The file that drains an instance.
+///
+/// # Errors
+/// If one of the names is invalid.
+pub fn drained_path(service: &str, id: &str) -> Result<String, Invalid> {
+    valid_id(id)?;
+    Ok(format!("{}/{DRAINED}{id}", service_path(service)?))
+}
+
+/// Returns the service and the instance that the file at this path drains, or `None` for any other path.
+#[must_use]
+pub fn of_drained_path(path: &str) -> Option<(&str, &str)> {
+    let (service, name) = path.strip_prefix(ROOT)?.strip_prefix('/')?.split_once('/')?;
+    Some((service, name.strip_prefix(DRAINED)?)).filter(|(service, id)| is_name(service) && is_id(id))
+}
+
+/// The lock of the client that checks the permanent instances of a service. No service has the name of its directory.
+#[must_use]
+pub fn checks_path(service: &str) -> String {
+    format!("{ROOT}/.checks/{service}")
+}
+
+/// Whether this is a valid instance ID.
+#[must_use]
+pub fn is_id(id: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:@".contains(&byte);
+    id.len() <= MAX_ID_BYTES
+        && id.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && id.bytes().all(is_allowed)
+}
+
+/// Like [`is_id`], with an error that says what is wrong.
+///
+/// # Errors
+/// If the ID is invalid.
+pub fn valid_id(id: &str) -> Result<(), Invalid> {
+    let problem = || {
+        format!(
+            "{:?} is not a valid name; use 1 to {MAX_ID_BYTES} ASCII letters, digits and - _ . : @, and begin with a letter or digit",
+            shown(id)
+        )
+    };
+    if is_id(id) { Ok(()) } else { Err(Invalid::new("instance", problem())) }
+}
+
+/// Checks a tag.
+///
+/// # Errors
+/// If it is empty or too long, has a control character, or a blank at either end.
+pub fn valid_tag(tag: &str) -> Result<(), Invalid> {
+    if (1..=MAX_TAG_BYTES).contains(&tag.len())
+        && tag.bytes().all(|byte| (b' '..=b'~').contains(&byte))
+        && tag.trim() == tag
+    {
+        return Ok(());
+    }
+    let problem = format!(
+        "{:?} is not a valid name; use 1 to {MAX_TAG_BYTES} printable ASCII characters, with no blank at either end",
+        shown(tag)
+    );
+    Err(Invalid::new("tag", problem))
+}
+
+/// Whether this is a valid name for a service or a zone: a DNS label in lower case.
 #[must_use]
 pub fn is_name(name: &str) -> bool {
     let inside = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || *byte == b'-';

@@ -12,7 +12,12 @@ use crate::processes::Process;
 use crate::workspace;
 
 /// Files of the repository that each archive contains.
-const FILES: [&str; 3] = ["LICENSE", "packaging/debian/bramah.toml", "packaging/systemd/bramah.service"];
+const FILES: [&str; 4] = [
+    "LICENSE",
+    "packaging/debian/bramah.toml",
+    "packaging/systemd/bramah-proxy@.service",
+    "packaging/systemd/bramah.service",
+];
 
 const CHECKSUMS: &str = "SHA256SUMS";
 

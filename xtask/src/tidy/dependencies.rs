@@ -16,8 +16,9 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("client", &["balance", "metrics", "wire"], &["fuzz", "server"]),
     ("dns", &[], &["fuzz"]),
     ("etcd", &["machine", "wire"], &["fuzz"]),
-    ("proxy", &["balance", "client", "metrics"], &["fuzz"]),
-    ("server", &["cell", "dns", "etcd", "machine", "metrics", "wire"], &["client", "fuzz"]),
+    ("routes", &["wire"], &[]),
+    ("proxy", &["balance", "client", "metrics", "routes"], &["fuzz"]),
+    ("server", &["cell", "dns", "etcd", "machine", "metrics", "routes", "wire"], &["client", "fuzz"]),
     ("sim", &["cell", "client", "etcd", "machine", "server", "wire"], &[]),
     ("bramah", &["client", "etcd", "proxy", "server"], &["fuzz", "sim"]),
     (

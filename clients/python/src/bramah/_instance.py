@@ -10,6 +10,8 @@ from dataclasses import dataclass, field, fields
 from .errors import InvalidArgument
 
 ROOT = "/services"
+DRAINED = ".drained."
+"""While a file with this prefix and an id exists, an operator has drained the instance."""
 _MAX_BYTES = 16 << 10
 _MAX_ENTRIES = 64
 
@@ -24,7 +26,7 @@ class Health(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Instance:
-    """An instance of a service. A `weight` of 0 drains it. The zone and the tags are DNS labels."""
+    """An instance of a service. A `weight` of 0 drains it. The zone is a DNS label."""
 
     address: str
     port: int
@@ -44,7 +46,7 @@ class Instance:
         _require(is_list and len(self.tags) <= _MAX_ENTRIES, "tags", self.tags, "a list of up to 64 names")
         _require(self.health in list(Health), "health", self.health, "passing, warning or critical")
         _check_metadata(self.metadata)
-        object.__setattr__(self, "tags", tuple(check_name("tag", tag) for tag in self.tags))
+        object.__setattr__(self, "tags", tuple(_check_tag(tag) for tag in self.tags))
         object.__setattr__(self, "metadata", dict(self.metadata))
         object.__setattr__(self, "health", Health(self.health))
 
@@ -75,7 +77,17 @@ def service_path(service: str) -> str:
 
 
 def instance_path(service: str, instance_id: str) -> str:
-    return f"{service_path(service)}/{check_name('instance id', instance_id)}"
+    _require(is_id(instance_id), "instance id", instance_id, "1 to 200 ASCII letters, digits and -_.:@")
+    return f"{service_path(service)}/{instance_id}"
+
+
+def is_id(name: object) -> bool:
+    return _matches(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,199}", name)
+
+
+def _check_tag(tag: str) -> str:
+    _require(_matches(r"(?! )[ -~]{1,512}(?<! )", tag), "tag", tag, "1 to 512 printable ASCII characters")
+    return tag
 
 
 def is_name(name: object) -> bool:

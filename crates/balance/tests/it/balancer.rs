@@ -49,15 +49,15 @@ fn a_call_is_in_flight_until_it_ends_or_is_dropped() {
     assert!(set[0].latency(at(61)).unwrap() > 39e6, "a fast failure is no fast answer");
 }
 
-/// Guarantee P-8: of ten instances five are enough; with four all are used.
+/// Guarantee P-8: unhealthy instances are used only if none is healthy.
 #[test]
-fn below_the_floor_health_is_ignored() {
+fn health_is_ignored_only_if_nobody_has_it() {
     let balancer = Balancer::new(round_robin(), at(0));
     let healthy = |count: usize| {
         let of = |(i, one): (usize, Instance)| Instance { healthy: i < count, ..one };
         instances(10).into_iter().enumerate().map(of).collect::<Vec<_>>()
     };
-    for (count, used) in [(10, 10), (9, 9), (5, 5), (4, 10), (0, 10), (5, 5)] {
+    for (count, used) in [(10, 10), (9, 9), (5, 5), (1, 1), (0, 10), (5, 5)] {
         balancer.update(at(0), healthy(count));
         assert_eq!((balancer.set().len(), balancer.panics()), (used, used != count), "{count} healthy");
     }

@@ -137,9 +137,12 @@ impl Model {
             let calls = self.calls.iter().filter(|call| std::ptr::eq(call.member(), &**member)).count();
             assert_eq!(member.in_flight() as usize, calls, "{}", member.id());
         }
-        let weighty = self.instances.values().filter(|one| one.weight > 0).count();
-        assert!(set.len() * 2 >= weighty, "below half there is panic, and all are used");
-        assert!(!balancer.panics() || set.len() == weighty);
+        let weighty = || self.instances.values().filter(|one| one.weight > 0);
+        let any_healthy = weighty().any(|one| one.healthy);
+        let candidates = weighty().filter(|one| one.healthy == any_healthy).count();
+        assert!(names.iter().all(|name| self.instances[*name].healthy == any_healthy));
+        assert!(set.len() * 2 >= candidates, "below half there is panic, and the ejected ones are used");
+        assert!(!balancer.panics() || set.len() == candidates);
         assert!(balancer.ejected().len() <= self.instances.len());
     }
 }

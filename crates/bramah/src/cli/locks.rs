@@ -69,6 +69,9 @@ pub struct ElectArgs {
     /// With --observe: exit after printing this many lines
     #[arg(long, requires = "observe")]
     pub lines: Option<u64>,
+    /// If this process dies or is cut off, its leadership ends after this time [default: the cell's lease]
+    #[arg(long, value_parser = input::duration)]
+    pub lease: Option<Duration>,
     /// If this process dies without resigning, nobody is elected for this long; at most 60s [default: the value
     /// of --grace]
     #[arg(long, value_parser = parse_lock_delay)]

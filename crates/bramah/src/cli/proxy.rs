@@ -2,17 +2,32 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_proxy::{HashBy, PolicyKind};
-use clap::{Args, ValueEnum};
+use bramah_proxy::routes::{HashKey, cookie_name};
+use bramah_proxy::{HashBy, IpNet, PolicyKind, ProxyProtocol};
+use clap::{ArgGroup, Args, ValueEnum};
 
 use super::LogArgs;
 use super::path::parse_path;
+use super::routes::parse_table_name;
 use crate::input;
 
 /// The flags that would mean nothing with `--cell`.
-const NOT_FOR_A_CELL: [&str; 22] = [
+const NOT_FOR_A_CELL: [&str; 34] = [
+    "routes",
+    "leader",
+    "strict",
+    "state",
+    "affinity_cookie",
+    "close_on_down",
+    "access_log",
+    "tls_certs",
+    "tls_client_ca",
+    "proxy_protocol_from",
+    "send_proxy_protocol",
+    "max_streams",
     "service",
     "to",
     "mode",
@@ -39,10 +54,23 @@ const NOT_FOR_A_CELL: [&str; 22] = [
 
 /// `bramah proxy`.
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("from_cell").args(["routes", "service", "leader"]).conflicts_with("to"))]
 pub struct ProxyArgs {
     /// Address to listen on for clients
     #[arg(long, default_value = "127.0.0.1:8080", value_name = "IP:PORT", value_parser = input::socket_address)]
     pub listen: SocketAddr,
+    /// Send requests where this route table says, and track its changes; see `bramah route`
+    #[arg(long, value_name = "TABLE", value_parser = parse_table_name)]
+    pub routes: Option<String>,
+    /// Send requests to the HOST:PORT that the winner of this election has announced; see `bramah elect --value`
+    #[arg(long, value_name = "PATH", value_parser = input::node)]
+    pub leader: Option<String>,
+    /// Forward to a leader only while the cell confirms it, so that no two proxies ever feed two leaders
+    #[arg(long, conflicts_with_all = ["service", "to"])]
+    pub strict: bool,
+    /// Save the routes and instances in this folder, and start from them while the cell is down
+    #[arg(long, requires = "from_cell", value_name = "FOLDER", value_parser = parse_path())]
+    pub state: Option<PathBuf>,
     /// Send requests to the instances of this service, and track changes in the cell's service registry
     #[arg(long, conflicts_with = "to", value_name = "NAME")]
     pub service: Option<String>,
@@ -69,6 +97,21 @@ pub struct ProxyArgs {
     /// Hash key for the maglev and ring policies: header:NAME, cookie:NAME, or source (the client address)
     #[arg(long, value_name = "WHAT", value_parser = parse_hash_by)]
     pub hash_by: Option<HashBy>,
+    /// Keep each client at one instance with a cookie of this name, which the proxy sets
+    #[arg(long, value_name = "NAME", value_parser = cookie_name)]
+    pub affinity_cookie: Option<Arc<str>>,
+    /// Close the connections and requests of an instance when it is removed or becomes critical
+    #[arg(long)]
+    pub close_on_down: bool,
+    /// Append a line of JSON for each request or TCP connection to this file, or with -, to standard output; SIGHUP reopens it
+    #[arg(long, value_name = "FILE", value_parser = parse_path())]
+    pub access_log: Option<PathBuf>,
+    /// Require a header of the PROXY protocol from these addresses or networks, and take the client's address from it
+    #[arg(long, value_name = "NETWORK,…", value_delimiter = ',', value_parser = parse_network)]
+    pub proxy_protocol_from: Vec<IpNet>,
+    /// With --mode tcp: begin each connection to an instance with a header of this version of the PROXY protocol
+    #[arg(long, value_name = "1|2", num_args = 0..=1, default_missing_value = "2", value_parser = parse_proxy_protocol)]
+    pub send_proxy_protocol: Option<ProxyProtocol>,
     /// Number of threads [default: one per core]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1_024))]
     pub workers: Option<u16>,
@@ -76,7 +119,7 @@ pub struct ProxyArgs {
     #[arg(long, value_enum, ignore_case = true, default_value_t = ProxyHttp::Http1)]
     pub upstream_http: ProxyHttp,
     /// Also answer DNS queries for all services of the cell on this address, as replicas do
-    #[arg(long, requires = "service", value_name = "IP:PORT", value_parser = input::socket_address)]
+    #[arg(long, requires = "from_cell", value_name = "IP:PORT", value_parser = input::socket_address)]
     pub dns_listen: Option<SocketAddr>,
     /// With --dns-listen: the domain under which a service resolves as <service>.service.<cell>.<domain>
     #[arg(long, default_value = "internal", value_name = "DOMAIN")]
@@ -115,6 +158,13 @@ pub struct ProxyTls {
     /// PEM file with the certificate's private key
     #[arg(long, requires = "tls_cert", value_name = "FILE", value_parser = parse_path())]
     pub tls_key: Option<PathBuf>,
+    /// Folder with certificates, among which the name that a client asks for chooses: NAME.pem or NAME.crt, with the key in the same
+    /// file or in NAME.key
+    #[arg(long, value_name = "FOLDER", value_parser = parse_path())]
+    pub tls_certs: Option<PathBuf>,
+    /// PEM file with authorities; clients must present a certificate from one of them
+    #[arg(long, value_name = "FILE", value_parser = parse_path())]
+    pub tls_client_ca: Option<PathBuf>,
     /// Use TLS to connect to the instances
     #[arg(long, requires = "upstream_ca")]
     pub upstream_tls: bool,
@@ -124,6 +174,12 @@ pub struct ProxyTls {
     /// Name to expect in the instances' certificates [default: the address of each instance]
     #[arg(long, requires = "upstream_tls", value_name = "NAME")]
     pub upstream_name: Option<String>,
+    /// PEM file with the certificate to present to the instances
+    #[arg(long, requires = "upstream_tls", value_name = "FILE", value_parser = parse_path())]
+    pub upstream_cert: Option<PathBuf>,
+    /// PEM file with its private key [default: the file of --upstream-cert]
+    #[arg(long, requires = "upstream_cert", value_name = "FILE", value_parser = parse_path())]
+    pub upstream_key: Option<PathBuf>,
 }
 
 /// Limits and timeouts.
@@ -136,13 +192,16 @@ pub struct ProxyLimits {
     /// Maximum number of concurrent requests; excess requests get a 503 response
     #[arg(long, default_value_t = 10_000, value_name = "COUNT")]
     pub max_requests: usize,
+    /// Maximum number of concurrent requests on one HTTP/2 connection; further ones wait
+    #[arg(long, default_value_t = 256, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub max_streams: u32,
     /// Maximum request head size in bytes, at least 8KiB
     #[arg(long, default_value = "16KiB", value_name = "BYTES", value_parser = parse_head_bytes)]
     pub max_head: u64,
     /// Maximum number of headers in a request
     #[arg(long, default_value_t = 100, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pub max_headers: u16,
-    /// Maximum request body size in bytes
+    /// Maximum request body size in bytes, except for gRPC
     #[arg(long, default_value = "1GiB", value_name = "BYTES", value_parser = input::bytes)]
     pub max_body: u64,
     /// Timeout from the first byte of a request to the end of its head
@@ -256,18 +315,18 @@ fn parse_instance(text: &str) -> Result<String, String> {
 }
 
 fn parse_hash_by(text: &str) -> Result<HashBy, String> {
-    match text.split_once(':') {
-        None if text == "source" => Ok(HashBy::Source),
-        Some(("header", name)) => {
-            name.parse().map(HashBy::Header).map_err(|_| format!("{name:?} is not a valid header name"))
-        }
-        // A cookie's name has the letters of a header's (RFC 6265 §4.1.1).
-        Some(("cookie", name)) => match name.parse().map(HashBy::Header) {
-            Ok(_) => Ok(HashBy::Cookie(name.into())),
-            Err(_) => Err(format!("{name:?} is not a valid cookie name")),
-        },
-        _ => Err("write header:NAME, cookie:NAME or source".into()),
-    }
+    text.parse::<HashKey>().map(HashBy::from)
+}
+
+fn parse_network(text: &str) -> Result<IpNet, String> {
+    let text = input::bare(text);
+    let network = text.parse().or_else(|_| text.parse::<std::net::IpAddr>().map(IpNet::from));
+    network.map_err(|_| "write an IP address, or a network such as 10.0.0.0/8".into())
+}
+
+fn parse_proxy_protocol(text: &str) -> Result<ProxyProtocol, String> {
+    let version = input::choice(text, &["1", "2", "v1", "v2"])?;
+    Ok(if version.ends_with('1') { ProxyProtocol::V1 } else { ProxyProtocol::V2 })
 }
 
 fn parse_head_bytes(text: &str) -> Result<u64, String> {

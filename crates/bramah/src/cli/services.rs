@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use bramah_client::discovery::{Check, Health, Instance, Probe, is_name};
+use bramah_client::discovery::{
+    CHECK_HOST, CHECK_PORT, CHECK_TLS, Check, Health, Instance, Probe, is_name, valid_id, valid_tag,
+};
 use clap::{ArgGroup, Args, Subcommand};
 
 use super::RunArgs;
@@ -17,14 +19,14 @@ pub enum ServiceCommand {
         #[arg(value_parser = parse_name)]
         service: String,
         /// The instance name, unique within the service
-        #[arg(value_parser = parse_name)]
+        #[arg(value_parser = parse_id)]
         id: String,
         /// IP address or host name at which the instance can be reached
         #[arg(long)]
         address: String,
         /// Attributes and health check.
         #[command(flatten)]
-        instance: InstanceArgs,
+        instance: Box<InstanceArgs>,
     },
     /// Remove an instance
     Deregister {
@@ -32,9 +34,13 @@ pub enum ServiceCommand {
         #[arg(value_parser = parse_name)]
         service: String,
         /// The instance name
-        #[arg(value_parser = parse_name)]
+        #[arg(value_parser = parse_id)]
         id: String,
     },
+    /// Send an instance no new requests, until `undrain`; this lasts through restarts of its process
+    Drain(InstanceName),
+    /// Let a drained instance get requests again
+    Undrain(InstanceName),
     /// List services, with the number of healthy instances of each
     Ls,
     /// Show the instances of a service
@@ -46,7 +52,7 @@ pub enum ServiceCommand {
         #[arg(long)]
         healthy: bool,
         /// Only instances with this tag
-        #[arg(long, value_parser = parse_name)]
+        #[arg(long, value_parser = parse_tag)]
         tag: Option<String>,
     },
     /// Print the instances of a service, and then each change
@@ -65,9 +71,23 @@ pub enum ServiceCommand {
     /// the same service, only one is active
     Check {
         /// The service
-        #[arg(value_parser = parse_name)]
-        service: String,
+        #[arg(value_parser = parse_name, required_unless_present = "all")]
+        service: Option<String>,
+        /// Check all services, including those that appear later
+        #[arg(long, conflicts_with = "service")]
+        all: bool,
     },
+}
+
+/// A registered instance.
+#[derive(Debug, Args)]
+pub struct InstanceName {
+    /// The service
+    #[arg(value_parser = parse_name)]
+    pub service: String,
+    /// The instance name
+    #[arg(value_parser = parse_id)]
+    pub id: String,
 }
 
 /// `bramah run`.
@@ -77,7 +97,7 @@ pub struct RunServiceArgs {
     #[arg(long, value_parser = parse_name)]
     pub service: String,
     /// The instance name [default: host name and port]
-    #[arg(long, value_parser = parse_name)]
+    #[arg(long, value_parser = parse_id)]
     pub id: Option<String>,
     /// IP address or host name at which the instance can be reached [default: the address from which this host
     /// reaches the cell]
@@ -89,6 +109,9 @@ pub struct RunServiceArgs {
     /// If this process dies, the instance is removed after this time
     #[arg(long, default_value = "12s", value_parser = input::duration)]
     pub lease: Duration,
+    /// On a signal to end, let the command serve for this long after its instance was deregistered, so that its requests finish
+    #[arg(long, default_value = "0s", value_parser = input::duration)]
+    pub shutdown_delay: Duration,
     /// The command to run.
     #[command(flatten)]
     pub run: RunArgs,
@@ -108,7 +131,7 @@ pub struct InstanceArgs {
     #[arg(long, value_parser = parse_name)]
     pub zone: Option<String>,
     /// A tag to select instances by; may be repeated
-    #[arg(long = "tag", value_name = "TAG", value_parser = parse_name)]
+    #[arg(long = "tag", value_name = "TAG", value_parser = parse_tag)]
     pub tags: Vec<String>,
     /// Additional metadata; may be repeated
     #[arg(long = "meta", value_name = "KEY=VALUE", value_parser = parse_meta)]
@@ -123,6 +146,15 @@ pub struct InstanceArgs {
     /// name, for the whole server
     #[arg(long, value_name = "SERVICE", num_args = 0..=1, default_missing_value = "")]
     pub check_grpc: Option<String>,
+    /// Check this port instead of the one on which the instance serves
+    #[arg(long, value_name = "PORT", requires = "check", value_parser = clap::value_parser!(u16).range(1..))]
+    pub check_port: Option<u16>,
+    /// Check over TLS, without verifying the certificate
+    #[arg(long, requires = "check")]
+    pub check_tls: bool,
+    /// The name that the check sends as Host and in the TLS handshake
+    #[arg(long, value_name = "NAME", requires = "check")]
+    pub check_host: Option<String>,
     /// Interval between health checks
     #[arg(long, default_value = "5s", value_parser = input::duration, requires = "check")]
     pub interval: Duration,
@@ -153,11 +185,17 @@ impl InstanceArgs {
             fall: self.fall,
             ..Check::new(probe)
         });
+        let of_check = [
+            (CHECK_PORT, self.check_port.map(|port| port.to_string())),
+            (CHECK_TLS, self.check_tls.then(|| true.to_string())),
+            (CHECK_HOST, self.check_host.clone()),
+        ];
+        let of_check = of_check.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
         Instance {
             weight: self.weight,
             zone: self.zone.clone(),
             tags: self.tags.clone(),
-            metadata: self.metadata.iter().cloned().collect(),
+            metadata: self.metadata.iter().cloned().chain(of_check).collect(),
             health: Health::Passing,
             check,
             ..Instance::new(address, self.port)
@@ -168,6 +206,14 @@ impl InstanceArgs {
 fn parse_name(text: &str) -> Result<String, String> {
     let problem = || "use 1 to 63 characters of a to z, 0 to 9 and '-', with no '-' at either end".to_owned();
     is_name(text).then(|| text.to_owned()).ok_or_else(problem)
+}
+
+fn parse_id(text: &str) -> Result<String, String> {
+    valid_id(text).map(|()| text.to_owned()).map_err(|invalid| invalid.problem)
+}
+
+fn parse_tag(text: &str) -> Result<String, String> {
+    valid_tag(text).map(|()| text.to_owned()).map_err(|invalid| invalid.problem)
 }
 
 fn parse_meta(text: &str) -> Result<(String, String), String> {

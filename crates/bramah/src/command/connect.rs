@@ -32,12 +32,17 @@ pub async fn long_client(shared: &Shared, what: &str) -> Result<Client, Failure>
 }
 
 /// The same, for a command that runs another one while it holds `lock`.
-pub async fn client_for_lock(shared: &Shared, what: &str, lock: &str) -> Result<Client, Failure> {
+pub async fn client_for_lock(
+    shared: &Shared,
+    what: &str,
+    lock: &str,
+    lease: Duration,
+) -> Result<Client, Failure> {
     let lock = super::holding::session_name(lock);
     let name = format!("{what} ({}, process {}, {lock})", host_name(), std::process::id());
     // A confirmation would start the lock-delay while the command may still run. Without one, the lock stays until the
     // lease has run out, and the supervisor counts from then.
-    let builder = builder(shared, &name).confirm_revocation_on_close();
+    let builder = builder(shared, &name).lease(lease).confirm_revocation_on_close();
     // A command cannot be paused, so jeopardy ends it.
     explained(shared, builder.renew_early().connect().await).await
 }
@@ -45,8 +50,12 @@ pub async fn client_for_lock(shared: &Shared, what: &str, lock: &str) -> Result<
 /// The same, with a session that ends after this lease without a message from the client; zero: the default
 /// of the cell.
 pub async fn client_with_lease(shared: &Shared, what: &str, lease: Duration) -> Result<Client, Failure> {
-    let name = format!("{what} ({}, process {})", host_name(), std::process::id());
-    explained(shared, builder(shared, &name).lease(lease).connect().await).await
+    explained(shared, long_builder(shared, what).lease(lease).connect().await).await
+}
+
+/// The settings of a [`long_client`].
+pub(super) fn long_builder(shared: &Shared, what: &str) -> ClientBuilder {
+    builder(shared, &format!("{what} ({}, process {})", host_name(), std::process::id()))
 }
 
 /// The name of this host.

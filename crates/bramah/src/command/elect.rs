@@ -25,7 +25,7 @@ pub async fn run(shared: &Shared, args: ElectArgs) -> Result<(), Failure> {
 
 async fn campaign(shared: &Shared, args: &ElectArgs, signals: &mut Signals) -> Result<(), Failure> {
     job::check(&args.command_line)?;
-    let connecting = client_for_lock(shared, "bramah elect", &args.name);
+    let connecting = client_for_lock(shared, "bramah elect", &args.name, args.lease.unwrap_or_default());
     let client = signals.unless_asked_to_end(connecting).await.ok_or_else(asked_to_end)??;
     let done = lead(&client, args, signals).await;
     client.close().await;
@@ -55,6 +55,7 @@ async fn lead(client: &Client, args: &ElectArgs, signals: &mut Signals) -> Resul
         environment: &environment,
         grace: args.grace,
         session: Some((client, lock_delay)),
+        shutdown_delay: std::time::Duration::ZERO,
         is_reaction: false,
     };
     let lost = lost_or_in_jeopardy(client, || leadership.status(), leadership.lost());

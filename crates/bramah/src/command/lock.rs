@@ -32,7 +32,7 @@ pub async fn run(shared: &Shared, args: LockArgs) -> Result<(), Failure> {
 
 async fn hold(shared: &Shared, args: &LockArgs, name: &str, signals: &mut Signals) -> Result<(), Failure> {
     job::check(&args.run.command_line)?;
-    let connecting = client_for_lock(shared, "bramah lock", name);
+    let connecting = client_for_lock(shared, "bramah lock", name, Duration::ZERO);
     let client = signals.unless_asked_to_end(connecting).await.ok_or_else(asked_to_end)??;
     let done = match args.count {
         None => run_under_lock(&client, args, name, signals).await,
@@ -119,6 +119,7 @@ async fn run_holding(
         environment: &environment,
         grace: args.run.grace,
         session: Some((client, let_in_after)),
+        shutdown_delay: Duration::ZERO,
         is_reaction: false,
     };
     job.run(signals, lost, std::future::ready(())).await

@@ -31,6 +31,7 @@ pub mod acl;
 pub mod token;
 pub mod service;
 pub mod run_service;
+pub mod route;
 pub mod status;
 pub mod ready;
 pub mod top;

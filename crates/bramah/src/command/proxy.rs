@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bramah_client::Client;
 use bramah_client::discovery::{Registered, Snapshot};
 use bramah_proxy::{
-    Chosen, Followed, Limits, Mode, Proxy, Retries, Settings, StartError, Stopped, Times, TlsSettings,
-    UpstreamHttp, UpstreamTlsSettings, Upstreams,
+    Chosen, Followed, HashBy, Limits, Mode, Options, PolicyKind, Proxy, Retries, Settings, Source,
+    SourceError, SourceOptions, StartError, Stopped, Times, TlsSettings, UpstreamHttp, UpstreamTlsSettings,
+    Wanted,
 };
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
@@ -16,8 +16,9 @@ use tokio::sync::watch;
 
 use bramah_server::dns;
 
-use super::connect::long_client;
-use super::server::{Signals, exit_with_parent};
+use super::connect::long_builder;
+use super::server::{Signals, exit_with_parent, raise_open_files_limit};
+use super::service_manager;
 use crate::cli::{LogArgs, LogFormatName, ProxyArgs, ProxyHttp, ProxyMode, Shared};
 use crate::log::{self, LogFormat};
 use crate::numbers::with_noun;
@@ -35,32 +36,32 @@ pub async fn run(shared: &Shared, args: ProxyArgs) -> Result<(), Failure> {
     }
     let mut hang_up = signal(SignalKind::hangup())
         .map_err(|error| Failure::refused(format!("cannot listen for signals: {error}")))?;
-    // The source must exist until the end.
-    let (source, told) = instances(shared, &args).await?;
-    let dns = match args.dns_listen {
-        Some(listen) => Some(source.serve_dns(listen, &args).await?),
+    raise_open_files_limit();
+    let (source, _places) = tokio::select! {
+        found = source(shared, &args) => found?,
+        () = signals.next() => return Ok(()),
+    };
+    warn_of_idle_flags(&args);
+    let (drain, dns_settings) = (args.limits.drain, dns_settings(&args, &source.cell()));
+    let (options, settings) = (options(&args), settings(args));
+    let proxy = Proxy::start_with(settings, options, &source).await?;
+    if proxy.shares_port() {
+        tracing::warn!(
+            "another process listens on {} too, and gets a part of the clients until it stops",
+            proxy.address()
+        );
+    }
+    let dns = match dns_settings {
+        Some(settings) => Some(serve_dns(settings, &source, proxy.shares_port()).await?),
         None => None,
     };
-    let count = told.borrow().instances.len();
-    let instances = with_noun(count as u64, "instance");
-    let drain = args.limits.drain;
-    let proxy = Proxy::start(settings(args), told).await?;
-    let admin = proxy.admin_address().map(|address| address.to_string());
-    let text = match &admin {
-        Some(admin) => format!(
-            "The proxy is running on {} for {instances}; metrics are at http://{admin}/metrics.",
-            proxy.address()
-        ),
-        None => format!("The proxy is running on {} for {instances}.", proxy.address()),
-    };
-    let dns_address = dns.as_ref().and_then(|dns| dns.addresses().first().map(ToString::to_string));
-    let answer = json!({ "listen": proxy.address().to_string(), "admin": admin, "dns": dns_address, "instances": count });
-    Printer { json: shared.is_json() }.answer(text, answer)?;
+    announce(shared, &proxy, &source, dns.as_ref())?;
+    service_manager::tell("READY=1");
 
     until_signal(&proxy, &mut signals, &mut hang_up).await;
     tracing::info!(limit = ?drain, "stopping; a second signal ends the process at once");
     tokio::select! {
-        stopped = proxy.stop(drain) => match stopped {
+        stopped = stop(proxy, source, drain) => match stopped {
             Stopped::Drained => Ok(()),
             Stopped::BrokenOff { connections } => Err(Failure::refused(format!(
                 "{connections} connections did not end within {drain:?} and were closed"
@@ -75,6 +76,50 @@ pub async fn run(shared: &Shared, args: ProxyArgs) -> Result<(), Failure> {
     }
 }
 
+async fn stop(proxy: Proxy, source: Source, limit: std::time::Duration) -> Stopped {
+    let stopped = proxy.stop(limit).await;
+    source.close().await;
+    stopped
+}
+
+fn announce(
+    shared: &Shared,
+    proxy: &Proxy,
+    source: &Source,
+    dns: Option<&dns::Server>,
+) -> Result<(), Failure> {
+    let (count, routes, admin) = (source.instances(), source.routes(), proxy.admin_address());
+    let text = format!(
+        "The proxy is running on {} for {}{}{}.",
+        proxy.address(),
+        routes.map_or_else(String::new, |routes| with_noun(routes as u64, "route") + " with "),
+        with_noun(count as u64, "instance"),
+        admin.map_or_else(String::new, |admin| format!("; metrics are at http://{admin}/metrics")),
+    );
+    let dns = dns.and_then(|dns| dns.addresses().first());
+    let answer = json!({
+        "listen": proxy.address(), "admin": admin, "dns": dns, "instances": count, "routes": routes,
+        "stale_seconds": source.stale_seconds(),
+    });
+    Printer { json: shared.is_json() }.answer(text, answer)
+}
+
+/// Released versions accept these combinations, so they cannot be errors.
+fn warn_of_idle_flags(args: &ProxyArgs) {
+    match (PolicyKind::from(args.policy).hashes(), &args.hash_by) {
+        (false, Some(_)) => {
+            tracing::warn!("--hash-by has no effect without a policy that hashes, such as --policy maglev")
+        }
+        (true, None) => tracing::warn!("this --policy has no key without --hash-by, and picks any instance"),
+        (true, Some(HashBy::Header(_) | HashBy::Cookie(_))) if args.mode != ProxyMode::Http => {
+            tracing::warn!(
+                "--hash-by has no effect, because only HTTP has headers and cookies; use --hash-by source"
+            );
+        }
+        _ => {}
+    }
+}
+
 /// Several proxies may run on a machine, and their addresses distinguish them.
 fn log_format(log: &LogArgs, listen: SocketAddr) -> LogFormat {
     match log.log_format {
@@ -85,58 +130,60 @@ fn log_format(log: &LogArgs, listen: SocketAddr) -> LogFormat {
     }
 }
 
-/// Waits for a signal to end. On SIGHUP, reloads the TLS files.
+/// Waits for a signal to end. On SIGHUP, reopens the access log and reloads the TLS files.
 async fn until_signal(proxy: &Proxy, signals: &mut Signals, hang_up: &mut Signal) {
     loop {
         tokio::select! {
             () = signals.next() => return,
-            _ = hang_up.recv() => match proxy.renew_tls() {
-                Ok(()) => tracing::info!("reloaded the TLS files"),
-                Err(error) => tracing::warn!(%error, "the new TLS files cannot be used; the proxy keeps the previous ones"),
-            },
+            _ = hang_up.recv() => proxy.reopen_access_log(),
+        }
+        match proxy.renew_tls() {
+            Ok(()) => tracing::info!("reloaded the TLS files"),
+            Err(error) => {
+                tracing::warn!(%error, "the new TLS files cannot be used; the proxy keeps the previous ones")
+            }
         }
     }
 }
 
-/// Provides the instances for as long as it exists.
-enum Source {
-    Places { _followed: Followed },
-    Registry { client: Client, _followed: Followed },
+fn dns_settings(args: &ProxyArgs, cell: &str) -> Option<dns::Settings> {
+    let forward = Some(&args.dns_forward).filter(|to| !to.is_empty()).cloned().map(dns::Forward::to);
+    Some(dns::Settings {
+        listen: vec![args.dns_listen?],
+        forward,
+        ..dns::Settings::new(cell, &args.dns_domain)
+    })
 }
 
-impl Source {
-    async fn serve_dns(&self, listen: SocketAddr, args: &ProxyArgs) -> Result<dns::Server, Failure> {
-        let Source::Registry { client, .. } = self else {
-            return Err(Failure::usage("--dns-listen needs a cell: use --service"));
-        };
-        let cell = client.session().map(|session| session.cell).unwrap_or_default();
-        let follower = client.registry().follow_all().await?;
-        let forward = Some(&args.dns_forward).filter(|to| !to.is_empty()).cloned().map(dns::Forward::to);
-        let usual = dns::Settings::new(&cell, &args.dns_domain);
-        let settings = dns::Settings { listen: vec![listen], forward, ..usual };
-        let services = Services::new(follower.subscribe(), follower);
-        let served = dns::Server::start(settings, services).await;
-        served.map_err(|error| Failure::refused(error.to_string()))
+/// Only a proxy that replaces another may share its address.
+async fn serve_dns(
+    settings: dns::Settings,
+    source: &Source,
+    may_share: bool,
+) -> Result<dns::Server, Failure> {
+    for &address in settings.listen.iter().filter(|_| !may_share) {
+        let free = std::net::UdpSocket::bind(address);
+        free.map_err(|error| Failure::refused(dns::StartError::Listen { address, error }.to_string()))?;
     }
+    let served = dns::Server::start_shared(settings, Services::new(source.snapshots())).await;
+    served.map_err(|error| Failure::refused(error.to_string()))
 }
 
 /// The registry for the DNS server.
-struct Services<F> {
+struct Services {
     snapshots: watch::Receiver<Arc<Snapshot>>,
     /// The latest snapshot that was provided.
     shown: Mutex<Arc<Snapshot>>,
-    /// It provides snapshots for as long as it exists.
-    _follower: F,
 }
 
-impl<F> Services<F> {
-    fn new(snapshots: watch::Receiver<Arc<Snapshot>>, follower: F) -> Self {
+impl Services {
+    fn new(snapshots: watch::Receiver<Arc<Snapshot>>) -> Self {
         let shown = Mutex::new(Arc::clone(&snapshots.borrow()));
-        Self { snapshots, shown, _follower: follower }
+        Self { snapshots, shown }
     }
 }
 
-impl<F: Send + Sync + 'static> dns::Directory for Services<F> {
+impl dns::Directory for Services {
     fn view(&self) -> dns::View {
         let snapshot = Arc::clone(&self.snapshots.borrow());
         *self.shown.lock() = Arc::clone(&snapshot);
@@ -160,28 +207,53 @@ impl<F: Send + Sync + 'static> dns::Directory for Services<F> {
     }
 }
 
-/// Finds the instances.
-async fn instances(
-    shared: &Shared,
-    args: &ProxyArgs,
-) -> Result<(Source, watch::Receiver<Arc<Upstreams>>), Failure> {
-    // clap would name only one of the two flags.
-    if args.service.is_none() && args.to.is_empty() {
-        return Err(Failure::usage("the proxy does not know where to send requests")
-            .with_next("name a registered service with --service, or addresses with --to"));
+/// Finds the routes and instances. Host names of `--to` are followed for as long as the second value exists.
+async fn source(shared: &Shared, args: &ProxyArgs) -> Result<(Source, Option<Followed>), Failure> {
+    let (wanted, flag) = match (&args.routes, &args.service, &args.leader) {
+        (Some(table), ..) => (Wanted::Routes(table.clone()), format!("--routes {table}")),
+        (_, Some(name), _) => (
+            Wanted::Service(Chosen { service: name.clone(), tag: args.tag.clone() }),
+            format!("--service {name}"),
+        ),
+        (.., Some(path)) => (Wanted::Leader(path.clone()), "--leader".to_owned()),
+        // clap would name only one of the flags.
+        _ if args.to.is_empty() => {
+            return Err(Failure::usage("the proxy does not know where to send requests")
+                .with_next("name a route table with --routes, a service with --service, an election with --leader, or addresses with --to"));
+        }
+        _ => {
+            let (followed, told) = Followed::places(&args.to).await.map_err(|error| {
+                Failure::refused(error.to_string())
+                    .with_next("give an IP address with a port, or a name that this machine can resolve")
+            })?;
+            return Ok((Source::of_lists(told), Some(followed)));
+        }
+    };
+    let mut options = SourceOptions::default();
+    (options.state, options.strict, options.all_services) =
+        (args.state.clone(), args.strict, args.dns_listen.is_some());
+    match Source::of_cell(long_builder(shared, &format!("bramah proxy {flag}")), wanted, options).await {
+        Ok(source) => Ok((source, None)),
+        Err(SourceError::Cell(error)) => Err(error.into()),
+        Err(error) => Err(Failure::refused(error.to_string())),
     }
-    if let Some(service) = &args.service {
-        let client = long_client(shared, &format!("bramah proxy --service {service}")).await?;
-        let follower = client.registry().follow(service).await?;
-        let chosen = Chosen { service: service.clone(), tag: args.tag.clone() };
-        let (followed, told) = Followed::start(follower, chosen).await;
-        return Ok((Source::Registry { client, _followed: followed }, told));
-    }
-    let (followed, told) = Followed::places(&args.to).await.map_err(|error| {
-        Failure::refused(error.to_string())
-            .with_next("give an IP address with a port, or a name that this machine can resolve")
-    })?;
-    Ok((Source::Places { _followed: followed }, told))
+}
+
+fn options(args: &ProxyArgs) -> Options {
+    let with_key = |own: std::path::PathBuf| TlsSettings {
+        key: args.tls.upstream_key.clone().unwrap_or(own.clone()),
+        certificates: own,
+    };
+    let mut options = Options::default();
+    options.certificates.clone_from(&args.tls.tls_certs);
+    options.client_roots.clone_from(&args.tls.tls_client_ca);
+    options.upstream_certificate = args.tls.upstream_cert.clone().map(with_key);
+    options.affinity_cookie.clone_from(&args.affinity_cookie);
+    options.close_on_down = args.close_on_down;
+    options.access_log.clone_from(&args.access_log);
+    options.proxy_protocol_from.clone_from(&args.proxy_protocol_from);
+    options.send_proxy_protocol = args.send_proxy_protocol;
+    options
 }
 
 fn settings(args: ProxyArgs) -> Settings {
@@ -215,6 +287,7 @@ fn settings(args: ProxyArgs) -> Settings {
             head_bytes: limits.max_head as usize,
             headers: usize::from(limits.max_headers),
             body_bytes: limits.max_body,
+            streams: limits.max_streams,
             ..Limits::default()
         },
         times: Times {
@@ -262,7 +335,7 @@ mod tests {
             Arc::new(snapshot)
         };
         let (snapshots, told) = watch::channel(part(&["a"]));
-        let services = Services::new(told, ());
+        let services = Services::new(told);
         let changed = || services.changed(7).now_or_never().is_some();
         let view = services.view();
         assert_eq!((view.revision, view.services["web"].instances.len()), (7, 1));

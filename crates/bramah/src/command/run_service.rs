@@ -5,10 +5,12 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use bramah_client::discovery::{Check, Health, Instance, Registration, RegistrationState, is_name, probe};
-use bramah_client::{Client, Error, SessionEvent};
+use bramah_client::{Client, ClientBuilder, Code, Error, SessionEvent};
 use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, timeout};
 
-use super::connect::{client_with_lease, host_name};
+use super::connect::{host_name, long_builder};
 use super::job::{self, Ended, Job, Signals, asked_to_end};
 use super::lock::after;
 use crate::cli::{RunServiceArgs, Shared};
@@ -16,6 +18,10 @@ use crate::output::Failure;
 
 /// Interval of health checks until the first one passes.
 const FIRST_CHECKS: Duration = Duration::from_millis(100);
+/// How long the cell gets to refuse the credentials before the command starts without it.
+const CELL_FIRST: Duration = Duration::from_secs(1);
+/// Most commands need a moment before their check passes. After this time, a failing one is reported.
+const REPORT_CHECK_AFTER: Duration = Duration::from_secs(2);
 /// Before the command is asked to end, its instance is deregistered, unless that takes longer than this.
 const DEREGISTERING: Duration = Duration::from_secs(2);
 
@@ -36,10 +42,18 @@ async fn serve(shared: &Shared, args: &RunServiceArgs, signals: &mut Signals) ->
     instance.validate().map_err(|invalid| Failure::usage(invalid.to_string()))?;
     let id = args.id.clone().map_or_else(|| default_id(&host_name(), args.instance.port), Ok)?;
     job::check(&args.run.command_line)?;
-    let connecting = client_with_lease(shared, "bramah run", args.lease);
-    let client = signals.unless_asked_to_end(connecting).await.ok_or_else(asked_to_end)??;
+    let builder = long_builder(shared, "bramah run").lease(args.lease);
+    let connecting = timeout(CELL_FIRST, builder.clone().connect());
+    let client = match signals.unless_asked_to_end(connecting).await.ok_or_else(asked_to_end)? {
+        Ok(Err(error)) if error.code() == Code::InvalidArgument => {
+            return Err(Failure::usage(error.to_string()));
+        }
+        Ok(Err(error)) if !error.is_retryable() => return Err(error.into()),
+        connected => connected.ok().and_then(Result::ok),
+    };
     let service = Service {
-        client: client.clone(),
+        builder,
+        client: OnceCell::new_with(client),
         name: &args.service,
         id: &id,
         instance,
@@ -47,7 +61,9 @@ async fn serve(shared: &Shared, args: &RunServiceArgs, signals: &mut Signals) ->
     };
     let ended = service.run(args, signals).await;
     service.deregister().await;
-    client.close().await;
+    if let Some(client) = service.client.into_inner() {
+        client.close().await;
+    }
     after(ended?, &format!("the registration {}/{id}", args.service))
 }
 
@@ -88,7 +104,8 @@ fn sum(text: &str) -> u32 {
 }
 
 struct Service<'a> {
-    client: Client,
+    builder: ClientBuilder,
+    client: OnceCell<Client>,
     name: &'a str,
     id: &'a str,
     instance: Instance,
@@ -100,13 +117,14 @@ impl Service<'_> {
         let environment = [("BRAMAH_SERVICE", self.name.to_owned()), ("BRAMAH_INSTANCE", self.id.to_owned())];
         // First the instance gets no more calls, then the command ends.
         let first = async {
-            let _ = tokio::time::timeout(DEREGISTERING, self.deregister()).await;
+            let _ = timeout(DEREGISTERING, self.deregister()).await;
         };
         let job = Job {
             command_line: &args.run.command_line,
             environment: &environment,
             grace: args.run.grace,
             session: None,
+            shutdown_delay: args.shutdown_delay,
             is_reaction: false,
         };
         tokio::select! {
@@ -115,8 +133,17 @@ impl Service<'_> {
         }
     }
 
+    async fn client(&self) -> Result<&Client, Error> {
+        self.client.get_or_try_init(|| self.builder.clone().connect()).await
+    }
+
     async fn report_expiries(&self) -> Infallible {
-        let mut events = self.client.session_events();
+        let mut events = loop {
+            match self.client.get() {
+                Some(client) => break client.session_events(),
+                None => tokio::time::sleep(FIRST_CHECKS).await,
+            }
+        };
         while let Some(event) = events.next().await {
             if let SessionEvent::Expired { session, reason, .. } = event {
                 self.say(&format!("lost session {session}: {reason}"));
@@ -166,8 +193,16 @@ impl Service<'_> {
     }
 
     async fn until_well(&self, check: &Check) {
-        let pause = check.interval().min(FIRST_CHECKS);
-        while probe(&self.instance, check).await.health == Health::Critical {
+        let (pause, mut report_at) =
+            (check.interval().min(FIRST_CHECKS), Some(Instant::now() + REPORT_CHECK_AFTER));
+        loop {
+            let observed = probe(&self.instance, check).await;
+            if observed.health != Health::Critical {
+                return;
+            }
+            if report_at.take_if(|at| Instant::now() >= *at).is_some() {
+                self.say(&format!("is not registered yet, because its check fails: {}", observed.note));
+            }
             tokio::time::sleep(pause).await;
         }
     }
@@ -175,7 +210,10 @@ impl Service<'_> {
     /// Tries until the cell accepts or refuses the registration.
     async fn register(&self) -> Result<Registration, Error> {
         loop {
-            match self.client.registry().register(self.name, self.id, self.instance.clone()).await {
+            let registering = async {
+                self.client().await?.registry().register(self.name, self.id, self.instance.clone()).await
+            };
+            match registering.await {
                 Err(error) if error.is_retryable() => {
                     self.say(&format!("is not registered yet; trying again: {error}"));
                     tokio::time::sleep(FIRST_CHECKS).await;

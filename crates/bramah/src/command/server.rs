@@ -161,6 +161,11 @@ fn dns(settings: &Settings) -> Option<dns::Settings> {
         listen: settings.dns_listen.clone(),
         ttl: settings.dns_ttl.as_secs().try_into().unwrap_or(u32::MAX),
         forward: Some(&settings.dns_forward).filter(|to| !to.is_empty()).cloned().map(dns::Forward::to),
+        none_healthy: if settings.dns_names_unhealthy {
+            dns::NoneHealthy::All
+        } else {
+            dns::NoneHealthy::Nothing
+        },
         name_servers: if name_servers.is_empty() { usual.name_servers.clone() } else { name_servers },
         ..usual
     })

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use bramah_client::discovery::{Change, Health, Registered, Registry, Snapshot, Update};
+use bramah_client::discovery::{
+    Change, Health, Instance, Registered, Registry, Snapshot, Update, is_same_check,
+};
 use bramah_client::{Client, Error};
 use serde_json::{Value, json};
 
 use super::connect::{client, long_client};
 use super::job::Signals;
 use super::table;
-use crate::cli::{InstanceArgs, ServiceCommand, Shared};
+use crate::cli::{InstanceArgs, InstanceName, ServiceCommand, Shared};
 use crate::output::{Exit, Failure, Printer, until_reader_is_gone};
 
 /// Runs the command.
@@ -19,12 +21,14 @@ pub async fn run(shared: &Shared, command: ServiceCommand) -> Result<(), Failure
             register(shared, &service, &id, address, &instance).await
         }
         ServiceCommand::Deregister { service, id } => deregister(shared, &service, &id).await,
+        ServiceCommand::Drain(name) => drain(shared, &name, true).await,
+        ServiceCommand::Undrain(name) => drain(shared, &name, false).await,
         ServiceCommand::Ls => list(shared).await,
         ServiceCommand::Lookup { service, healthy, tag } => {
             lookup(shared, &service, healthy, tag.as_deref()).await
         }
         ServiceCommand::Watch { service, from, count } => watch(shared, &service, from, count).await,
-        ServiceCommand::Check { service } => check(shared, &service).await,
+        ServiceCommand::Check { service, .. } => check(shared, service.as_deref()).await,
     }
 }
 
@@ -35,10 +39,10 @@ async fn register(
     address: String,
     args: &InstanceArgs,
 ) -> Result<(), Failure> {
-    let instance = args.at(address);
+    let mut instance = args.at(address);
     instance.validate().map_err(|invalid| Failure::usage(invalid.to_string()))?;
     let client = client(shared).await?;
-    let written = client.registry().put(service, id, &instance).await;
+    let written = replace(&client.registry(), service, id, &mut instance).await;
     client.close().await;
     let written = written?;
     let text = format!("{service}/{id} is registered at {}", instance.authority());
@@ -46,6 +50,85 @@ async fn register(
         "service": service, "id": id, "instance": instance, "revision": written.revision, "created": written.created,
     });
     Printer { json: shared.is_json() }.answer(text, answer)
+}
+
+/// A registration replaces all fields, except for the result of a check that stays the same.
+async fn replace(
+    registry: &Registry,
+    service: &str,
+    id: &str,
+    new: &mut Instance,
+) -> Result<bramah_client::Written, Error> {
+    // Whoever may only write gets no hints.
+    let before = registry.lookup(service).await.ok().and_then(|snapshot| snapshot.get(service, id).cloned());
+    if let Some(old) =
+        before.as_ref().map(|it| &it.instance).filter(|old| old.check.is_some() && is_same_check(old, new))
+    {
+        new.health = old.health;
+    }
+    let written = registry.put(service, id, new).await?;
+    if let Some(Registered { instance: old, drained, .. }) = before.as_deref() {
+        let dropped = [
+            ("check", old.check.is_some() && new.check.is_none()),
+            ("tags", !old.tags.is_empty() && new.tags.is_empty()),
+        ];
+        for (what, _) in dropped.iter().filter(|(_, is_dropped)| *is_dropped) {
+            eprintln!(
+                "warning: {service}/{id} has lost its {what}, because a registration replaces all fields"
+            );
+        }
+        if *drained {
+            eprintln!("warning: {service}/{id} stays drained until `bramah service undrain`");
+        }
+    }
+    if new.check.is_some() {
+        is_unchecked(registry, service).await;
+    }
+    Ok(written)
+}
+
+/// Whether nobody runs the checks of a service, which is then reported.
+async fn is_unchecked(registry: &Registry, service: &str) -> bool {
+    let is_unchecked = registry.has_checker(service).await == Ok(false);
+    if is_unchecked {
+        eprintln!(
+            "warning: nobody runs the checks of {service}, so its health may be wrong; run `bramah service check --all`"
+        );
+    }
+    is_unchecked
+}
+
+/// The services whose checks nobody runs.
+async fn unchecked(registry: &Registry, snapshot: &Snapshot) -> Vec<Arc<str>> {
+    let mut found = Vec::new();
+    for (service, instances) in &snapshot.services {
+        if instances.values().any(|one| one.needs_checker()) && is_unchecked(registry, service).await {
+            found.push(Arc::clone(service));
+        }
+    }
+    found
+}
+
+async fn drain(
+    shared: &Shared,
+    InstanceName { service, id }: &InstanceName,
+    drains: bool,
+) -> Result<(), Failure> {
+    let client = client(shared).await?;
+    let registry = client.registry();
+    let done = if drains {
+        registry.drain(service, id).await.map(|()| true)
+    } else {
+        registry.undrain(service, id).await
+    };
+    client.close().await;
+    let state = match done? {
+        true if drains => "is drained",
+        true => "is no longer drained",
+        false => "was not drained",
+    };
+    let answer = json!({ "service": service, "id": id, "drained": drains });
+    Printer { json: shared.is_json() }.answer(format!("{service}/{id} {state}"), answer)
 }
 
 async fn deregister(shared: &Shared, service: &str, id: &str) -> Result<(), Failure> {
@@ -69,7 +152,7 @@ async fn list(shared: &Shared) -> Result<(), Failure> {
     let client = client(shared).await?;
     let read = services(&client.registry()).await;
     client.close().await;
-    let (names, snapshot) = read?;
+    let (names, snapshot, unchecked) = read?;
     let mut table = table::new(["service", "instances", "passing", "warning", "critical"]);
     let mut listed = Vec::new();
     for name in names {
@@ -85,6 +168,7 @@ async fn list(shared: &Shared) -> Result<(), Failure> {
         ]);
         listed.push(json!({
             "service": name, "instances": instances, "passing": passing, "warning": warning, "critical": critical,
+            "unchecked": unchecked.iter().any(|it| **it == name),
         }));
     }
     warn_of_invalid(&snapshot);
@@ -92,8 +176,10 @@ async fn list(shared: &Shared) -> Result<(), Failure> {
     Printer { json: shared.is_json() }.answer(text, json!({ "services": listed }))
 }
 
-async fn services(registry: &Registry) -> Result<(Vec<String>, Arc<Snapshot>), Error> {
-    Ok((registry.services().await?, registry.lookup_all().await?))
+async fn services(registry: &Registry) -> Result<(Vec<String>, Arc<Snapshot>, Vec<Arc<str>>), Error> {
+    let (names, snapshot) = (registry.services().await?, registry.lookup_all().await?);
+    let unchecked = unchecked(registry, &snapshot).await;
+    Ok((names, snapshot, unchecked))
 }
 
 /// Reports files that are not valid instances, because the people who wrote them would miss them in the list.
@@ -106,6 +192,7 @@ fn warn_of_invalid(snapshot: &Snapshot) {
 async fn lookup(shared: &Shared, service: &str, healthy: bool, tag: Option<&str>) -> Result<(), Failure> {
     let client = client(shared).await?;
     let snapshot = client.registry().lookup(service).await;
+    let unchecked = unchecked(&client.registry(), &snapshot.clone().unwrap_or_default()).await;
     client.close().await;
     let snapshot = snapshot?;
     warn_of_invalid(&snapshot);
@@ -125,13 +212,13 @@ async fn lookup(shared: &Shared, service: &str, healthy: bool, tag: Option<&str>
             &*one.id,
             &instance.authority(),
             instance.health.name(),
-            &instance.weight.to_string(),
+            &if one.drained { "drained".to_owned() } else { instance.weight.to_string() },
             &zone,
             &instance.tags.join(","),
         ]);
     }
     let instances: Vec<Value> = found.iter().map(|one| as_json(one)).collect();
-    let answer = json!({ "service": service, "revision": snapshot.revision, "instances": instances });
+    let answer = json!({ "service": service, "revision": snapshot.revision, "instances": instances, "unchecked": !unchecked.is_empty() });
     Printer { json: shared.is_json() }.answer(table.trim_fmt(), answer)?;
     if found.is_empty() { Err(Failure::said()) } else { Ok(()) }
 }
@@ -143,6 +230,7 @@ fn as_json(registered: &Registered) -> Value {
         "instance": registered.instance,
         "revision": registered.revision,
         "permanent": registered.permanent,
+        "drained": registered.drained,
     })
 }
 
@@ -213,11 +301,18 @@ fn shown(one: &Registered) -> String {
     format!("{service}/{id} at {}, {}{weight}", instance.authority(), instance.health)
 }
 
-async fn check(shared: &Shared, service: &str) -> Result<(), Failure> {
+/// Without a service, it checks all.
+async fn check(shared: &Shared, service: Option<&str>) -> Result<(), Failure> {
     let mut signals = Signals::install()?;
     let client = long_client(shared, "bramah service check").await?;
     let registry = client.registry();
-    let result = signals.unless_asked_to_end(registry.check_all(service)).await;
+    let checking = async {
+        match service {
+            Some(service) => registry.check_all(service).await,
+            None => registry.check_services().await,
+        }
+    };
+    let result = signals.unless_asked_to_end(checking).await;
     client.close().await;
     Ok(result.unwrap_or(Ok(()))?)
 }

@@ -111,6 +111,7 @@ async fn react(
         environment: &environment,
         grace: args.grace,
         session: None,
+        shutdown_delay: std::time::Duration::ZERO,
         is_reaction: true,
     };
     job.run(signals, std::future::pending(), std::future::ready(())).await.map(drop)

@@ -70,6 +70,8 @@ pub struct Settings {
     pub dns_domain: String,
     /// How long DNS answers may be cached.
     pub dns_ttl: Duration,
+    /// Whether DNS names all instances of a service that has no healthy one.
+    pub dns_names_unhealthy: bool,
     /// Resolvers for other domains.
     pub dns_forward: Vec<std::net::SocketAddr>,
     /// Scheduled backups.
@@ -151,6 +153,7 @@ impl Settings {
             dns_listen: list("dns.listen")?,
             dns_domain: text("dns.domain")?,
             dns_ttl: values.parse("dns.ttl", value::duration)?,
+            dns_names_unhealthy: text("dns.none_healthy")? == "all",
             dns_forward: list("dns.forward")?,
             backups: BackupSettings::from_values(&values, &PathBuf::from(text("data")?))?,
             restore: RestoreSettings::from_values(&values)?,

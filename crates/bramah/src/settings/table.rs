@@ -419,6 +419,12 @@ pub const SETTINGS: &[Setting] = &[
         help: "TTL of DNS answers, in whole seconds",
     },
     Setting {
+        key: "dns.none_healthy",
+        kind: Kind::Choice(&["all", "none"]),
+        default: Default::Value("all"),
+        help: "Which instances DNS names for a service that has no healthy one. For a tag, it names none",
+    },
+    Setting {
         key: "dns.forward",
         kind: Kind::SocketAddresses,
         default: Default::Derived("refuses other domains"),

@@ -23,6 +23,7 @@ mod real;
 mod recover;
 mod rights;
 mod server;
+mod routes;
 mod services;
 mod settings;
 mod snapshots;

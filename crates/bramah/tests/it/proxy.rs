@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::support::{PATIENCE, ProcessCell, assert_fails, bramah, first_line, run, stdout, wait};
 
 /// A server that answers every request with its name, on a thread that ends with the test's process.
-fn server(name: &'static str) -> u16 {
+pub(crate) fn server(name: &'static str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
     let port = listener.local_addr().expect("it has an address").port();
     std::thread::spawn(move || {
@@ -42,7 +42,7 @@ fn get(address: SocketAddr) -> (String, String) {
 }
 
 #[track_caller]
-fn until<T: PartialEq + std::fmt::Debug>(expected: T, look: impl Fn() -> T) {
+pub(crate) fn until<T: PartialEq + std::fmt::Debug>(expected: T, look: impl Fn() -> T) {
     let limit = Instant::now() + PATIENCE;
     let mut seen = look();
     while seen != expected {
@@ -52,22 +52,25 @@ fn until<T: PartialEq + std::fmt::Debug>(expected: T, look: impl Fn() -> T) {
     }
 }
 
-struct Proxy {
-    child: Child,
-    ready: Value,
+pub(crate) struct Proxy {
+    pub(crate) child: Child,
+    pub(crate) ready: Value,
 }
 
 impl Proxy {
-    fn start(cell: &ProcessCell, more: &[&str]) -> Self {
-        let addresses = cell.layout.addresses();
-        let first = ["--json", "--addresses", &addresses, "proxy", "--listen", "127.0.0.1:0"];
+    pub(crate) fn start(cell: &ProcessCell, more: &[&str]) -> Self {
+        Self::start_at(&cell.layout.addresses(), more)
+    }
+
+    pub(crate) fn start_at(addresses: &str, more: &[&str]) -> Self {
+        let first = ["--json", "--addresses", addresses, "proxy", "--listen", "127.0.0.1:0"];
         let mut command = bramah(&[&first[..], more].concat());
         let mut child = command.stdout(Stdio::piped()).spawn().expect("the binary starts");
         let line = first_line(child.stdout.take().expect("it is piped"));
         Self { child, ready: serde_json::from_str(&line).expect("an object") }
     }
 
-    fn address(&self, what: &str) -> SocketAddr {
+    pub(crate) fn address(&self, what: &str) -> SocketAddr {
         self.ready[what].as_str().expect("an address").parse().expect("an address")
     }
 }
@@ -104,7 +107,7 @@ fn commands_work_through_a_proxy_for_the_cell_until_it_is_stopped() {
 }
 
 /// The code of the answer and how many records it has (RFC 1035 §4.1.1).
-fn dns(server: SocketAddr, name: &str) -> (u8, u16) {
+pub(crate) fn dns(server: SocketAddr, name: &str) -> (u8, u16) {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("loopback has ports");
     socket.set_read_timeout(Some(PATIENCE)).expect("it can be set");
     let mut query = vec![0x12, 0x34, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use bramah_wire::registry::{Check, Health, Instance, ROOT, instance_path};
+use bramah_wire::registry::{
+    CHECK_HOST, CHECK_PORT, CHECK_TLS, Check, Health, Instance, checks_path, instance_path,
+};
 use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
@@ -86,10 +88,25 @@ fn first_tick(check: &Check) -> Instant {
     Instant::now() + check.interval().mul_f64(rand::random::<f64>())
 }
 
-/// The lock of the client that checks the service.
-fn lock_path(service: &str) -> String {
-    // The name of a service cannot begin with a dot.
-    format!("{ROOT}/.checks/{service}")
+/// Checks each service from the time at which it has an instance that needs it.
+pub(super) async fn check_services(client: &Client) -> Result<(), Error> {
+    let mut follower = Follower::begin(ServiceWatch::begin(client.clone(), Scope::All, None).await?).await?;
+    let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<Arc<str>, AbortHandle>::new());
+    loop {
+        let snapshot = follower.snapshot();
+        let is_wanted = |service: &str| snapshot.instances(service).any(|one| one.needs_checker());
+        running.extract_if(.., |service, _| !is_wanted(service)).for_each(|(_, task)| task.abort());
+        for service in snapshot.services.keys().filter(|service| is_wanted(service)) {
+            running.entry(service.clone()).or_insert_with(|| {
+                let (client, service) = (client.clone(), service.clone());
+                tasks.spawn(async move { check_all(&client, &service).await })
+            });
+        }
+        tokio::select! {
+            changed = follower.changed() => drop(changed.ok_or(Error::closed(false))?),
+            Some(ended) = tasks.join_next() => ended.unwrap_or(Ok(()))?,
+        }
+    }
 }
 
 pub(super) async fn check_all(client: &Client, service: &Arc<str>) -> Result<(), Error> {
@@ -108,7 +125,7 @@ pub(super) async fn check_all(client: &Client, service: &Arc<str>) -> Result<(),
 
 /// Returns when the lock is lost.
 async fn check_under_lock(client: &Client, service: &Arc<str>) -> Result<(), Error> {
-    let lock = client.lock(lock_path(service)).parents().await?;
+    let lock = client.lock(checks_path(service)).parents().await?;
     let watch = ServiceWatch::begin(client.clone(), Scope::Service(service.clone()), None).await?;
     let follower = Follower::begin(watch).await?;
     tokio::select! {
@@ -153,8 +170,7 @@ fn update_checks(
     running: &mut BTreeMap<Arc<str>, RunningCheck>,
     permits: &Arc<Semaphore>,
 ) {
-    // Instances that registered themselves run their checks themselves.
-    let wanted = |one: &&Arc<Registered>| one.permanent && one.instance.check.is_some();
+    let wanted = |one: &&Arc<Registered>| one.needs_checker();
     running.retain(|id, check| {
         let now = snapshot.get(service, id).filter(wanted);
         let stays =
@@ -178,8 +194,10 @@ fn update_checks(
 }
 
 /// Whether both instances are checked in the same way.
-fn is_same_check(one: &Instance, other: &Instance) -> bool {
+pub fn is_same_check(one: &Instance, other: &Instance) -> bool {
+    let is_same = |key: &&str| one.metadata.get(*key) == other.metadata.get(*key);
     (one.authority(), &one.check) == (other.authority(), &other.check)
+        && [CHECK_PORT, CHECK_TLS, CHECK_HOST].iter().all(is_same)
 }
 
 async fn check_one(

@@ -49,7 +49,8 @@ use std::sync::Arc;
 pub use bramah_balance as balance;
 pub use bramah_wire::grpc_health;
 pub use bramah_wire::registry::{
-    Check, Health, Instance, Invalid, Probe, ROOT, instance_path, is_name, service_path, valid_name,
+    CHECK_HOST, CHECK_PORT, CHECK_TLS, Check, Health, Instance, Invalid, Probe, ROOT, instance_path, is_id,
+    is_name, service_path, valid_id, valid_name, valid_tag,
 };
 pub use calls::balanced::{Balanced, CallSettings};
 pub use calls::call_error::CallError;
@@ -62,6 +63,7 @@ pub use calls::http_answer::HttpBody;
 #[cfg(feature = "http")]
 pub use calls::http_channel::{HttpChannel, HttpConnection, HttpConnector, HttpError, HttpRequest};
 pub use calls::http2_error::is_unprocessed;
+pub use checker::is_same_check;
 pub use follow::Follower;
 pub use health::HealthState;
 pub use probe::{Observed, probe};
@@ -69,6 +71,8 @@ pub use registered::Registered;
 pub use registration::{Registration, RegistrationState};
 pub use snapshot::{Change, Instances, InvalidFiles, Snapshot, Update};
 pub use watching::{Reads, ServiceWatch};
+
+use bramah_wire::registry::{checks_path, drained_path};
 
 use self::scan::Scope;
 use crate::api::client::Client;
@@ -141,7 +145,30 @@ impl Registry {
     /// # Errors
     /// The errors of [`Client::delete`].
     pub async fn deregister(&self, service: &str, id: &str) -> Result<bool, Error> {
-        match self.client.delete(instance_path(service, id)?).await {
+        let existed = self.delete(instance_path(service, id)?).await?;
+        self.undrain(service, id).await.map(|_| existed)
+    }
+
+    /// Makes all readers take the instance's weight for 0, so that it gets no new calls (guarantee R-5). This leaves its own file
+    /// alone, and lasts through restarts of its process, until [`Registry::undrain`] or [`Registry::deregister`].
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if there is no such instance; the errors of [`Client::set`].
+    pub async fn drain(&self, service: &str, id: &str) -> Result<(), Error> {
+        self.client.stat(instance_path(service, id)?).await?;
+        self.client.set(drained_path(service, id)?, "").await.map(drop)
+    }
+
+    /// Gives an instance its own weight again. Returns whether it was drained.
+    ///
+    /// # Errors
+    /// The errors of [`Client::delete`].
+    pub async fn undrain(&self, service: &str, id: &str) -> Result<bool, Error> {
+        self.delete(drained_path(service, id)?).await
+    }
+
+    async fn delete(&self, path: String) -> Result<bool, Error> {
+        match self.client.delete(path).await {
             Ok(_) => Ok(true),
             Err(Error::NotFound { .. }) => Ok(false),
             Err(error) => Err(error),
@@ -248,6 +275,26 @@ impl Registry {
     /// An error that a retry cannot fix, such as [`Error::PermissionDenied`] or [`Error::Closed`].
     pub async fn check_all(&self, service: &str) -> Result<(), Error> {
         self.client.runtime().run(checker::check_all(&self.client, &valid_service(service)?)).await
+    }
+
+    /// Like [`Registry::check_all`], for all services, including those that appear later.
+    ///
+    /// # Errors
+    /// As [`Registry::check_all`].
+    pub async fn check_services(&self) -> Result<(), Error> {
+        self.client.runtime().run(checker::check_services(&self.client)).await
+    }
+
+    /// Whether some client runs the checks of a service's permanent instances now.
+    ///
+    /// # Errors
+    /// The errors of [`Client::lock_page`].
+    pub async fn has_checker(&self, service: &str) -> Result<bool, Error> {
+        match self.client.lock_page().below(checks_path(&valid_service(service)?)).limit(1).await {
+            Ok(page) => Ok(page.locks.iter().any(|lock| !lock.holders.is_empty())),
+            Err(Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 }
 

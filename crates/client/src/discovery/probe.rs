@@ -1,16 +1,14 @@
 //! Checks an instance once, by TCP, HTTP or the gRPC health protocol (guarantee R-3).
 
-use std::sync::Arc;
-
 use bramah_wire::grpc_health::HealthCheckRequest;
 use bramah_wire::grpc_health::health_check_response::ServingStatus;
 use bramah_wire::grpc_health::health_client::HealthClient;
-use bramah_wire::registry::{Check, Health, Instance, Probe};
-use bramah_wire::transport::{self, Tcp, Timeouts};
+use bramah_wire::registry::{CHECK_HOST, CHECK_PORT, CHECK_TLS, Check, Health, Instance, Probe};
+use bramah_wire::transport::{Stream, Tcp};
 use bytes::Bytes;
 use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
+use tonic::transport::Endpoint;
 
 use crate::error::with_causes;
 
@@ -35,12 +33,20 @@ impl Observed {
 
 /// Checks an instance once. A timeout counts as a failure.
 pub async fn probe(instance: &Instance, check: &Check) -> Observed {
-    let authority = instance.authority();
+    let port = instance.metadata.get(CHECK_PORT).map(|port| port.parse());
+    let Ok(port) = port.unwrap_or(Ok(instance.port)) else {
+        return Observed::new(Health::Critical, format!("the metadata `{CHECK_PORT}` is not a port"));
+    };
+    let authority = Instance::new(&instance.address, port).authority();
+    let host = instance.metadata.get(CHECK_HOST).unwrap_or(&authority);
     let asked = async {
+        let connect = |protocol| connect(instance, &authority, protocol);
         match &check.probe {
-            Probe::Tcp => tcp(&authority).await,
-            Probe::Http { path } => http(&authority, path).await,
-            Probe::Grpc { service } => grpc(&authority, service, check).await,
+            Probe::Tcp => {
+                connect(b"").await.map(|_| Observed::new(Health::Passing, "it accepts connections"))
+            }
+            Probe::Http { path } => http(connect(b"http/1.1").await?, host, path).await,
+            Probe::Grpc { service } => grpc(connect(b"h2").await?, host, service).await,
         }
     };
     match tokio::time::timeout(check.timeout(), asked).await {
@@ -52,17 +58,26 @@ pub async fn probe(instance: &Instance, check: &Check) -> Observed {
     }
 }
 
-async fn connect(authority: &str) -> Result<TcpStream, String> {
-    Tcp::stream(authority).await.map_err(|error| format!("no connection: {error}"))
+async fn connect(instance: &Instance, authority: &str, protocol: &[u8]) -> Result<Box<dyn Stream>, String> {
+    let tcp = Tcp::stream(authority).await.map_err(|error| format!("no connection: {error}"))?;
+    if instance.metadata.get(CHECK_TLS).is_none_or(|value| value != "true") {
+        return Ok(Box::new(tcp));
+    }
+    let host = instance.metadata.get(CHECK_HOST).map(|host| host.split(':').next().unwrap_or(host));
+    encrypt(tcp, host.unwrap_or(&instance.address), protocol)
+        .await
+        .map_err(|error| format!("no TLS: {error}"))
 }
 
-async fn tcp(authority: &str) -> Result<Observed, String> {
-    connect(authority).await?;
-    Ok(Observed::new(Health::Passing, "it accepts connections"))
+#[cfg(feature = "tls")]
+use bramah_wire::tls::connect_unverified as encrypt;
+
+#[cfg(not(feature = "tls"))]
+async fn encrypt(_: impl Stream, _: &str, _: &[u8]) -> Result<Box<dyn Stream>, &'static str> {
+    Err("this program was built without the feature `tls`")
 }
 
-async fn http(authority: &str, path: &str) -> Result<Observed, String> {
-    let stream = connect(authority).await?;
+async fn http(stream: Box<dyn Stream>, host: &str, path: &str) -> Result<Observed, String> {
     let mut builder = hyper::client::conn::http1::Builder::new();
     builder.max_buf_size(MAX_HEAD_BYTES);
     let (mut sender, connection) = builder
@@ -70,7 +85,7 @@ async fn http(authority: &str, path: &str) -> Result<Observed, String> {
         .await
         .map_err(|error| with_causes(&error))?;
     let request = http::Request::get(path)
-        .header(http::header::HOST, authority)
+        .header(http::header::HOST, host)
         .header(http::header::USER_AGENT, "bramah-check")
         .header(http::header::CONNECTION, "close")
         .body(Empty::new())
@@ -92,9 +107,12 @@ async fn http(authority: &str, path: &str) -> Result<Observed, String> {
     Ok(Observed::new(health, format!("GET {path}: {status}")))
 }
 
-async fn grpc(authority: &str, service: &str, check: &Check) -> Result<Observed, String> {
-    let timeouts = Timeouts { connect: check.timeout(), ..Timeouts::default() };
-    let channel = transport::channel(Arc::new(Tcp), authority, timeouts).await;
+async fn grpc(stream: Box<dyn Stream>, host: &str, service: &str) -> Result<Observed, String> {
+    let mut stream = Some(TokioIo::new(stream));
+    let once =
+        tower::service_fn(move |_| std::future::ready(stream.take().ok_or("the connection has ended")));
+    let endpoint = Endpoint::from_shared(format!("http://{host}")).map_err(|error| with_causes(&error))?;
+    let channel = endpoint.connect_with_connector(once).await;
     let channel = channel.map_err(|error| with_causes(&error))?;
     let request = HealthCheckRequest { service: service.to_owned() };
     let answer = HealthClient::new(channel).check(request).await.map_err(|status| with_causes(&status))?;

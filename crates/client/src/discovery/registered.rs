@@ -23,6 +23,8 @@ pub struct Registered {
     /// Whether the instance stays until it is deregistered. If not, it ends with the session that registered
     /// it.
     pub permanent: bool,
+    /// Whether an operator has [drained](super::Registry::drain) it. Its weight is then 0, whatever its file says.
+    pub drained: bool,
 }
 
 impl Registered {
@@ -30,7 +32,14 @@ impl Registered {
     #[must_use]
     pub fn new(service: impl Into<Arc<str>>, id: impl Into<Arc<str>>, instance: Instance) -> Self {
         let (service, id) = (service.into(), id.into());
-        Self { service, id, instance, revision: 1, generation: 1, permanent: true }
+        Self { service, id, instance, revision: 1, generation: 1, permanent: true, drained: false }
+    }
+
+    /// Whether its health is true only while somebody [checks](super::Registry::check_all) its service. Instances that registered
+    /// themselves run their own checks.
+    #[must_use]
+    pub fn needs_checker(&self) -> bool {
+        self.permanent && self.instance.check.is_some()
     }
 }
 

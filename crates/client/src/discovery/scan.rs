@@ -1,9 +1,10 @@
 //! Reads the instances of services: a listing shows which there are, and then many are read at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bramah_wire::registry::{Instance, Invalid, ROOT, is_name, service_path};
+use bramah_wire::registry::{DRAINED, Instance, Invalid, ROOT, is_id, is_name, service_path};
+use futures_util::future::join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::registered::Registered;
@@ -36,6 +37,7 @@ pub(super) struct Entry {
     /// The node's instance, the revision that last changed it, and its checksum. A cell that was founded again may repeat
     /// the first two.
     pub(super) version: (u64, u64, u64),
+    pub(super) is_drained: bool,
     pub(super) contents: Result<Arc<Registered>, Invalid>,
 }
 
@@ -87,7 +89,11 @@ pub(super) async fn scan(client: &Client, scope: &Scope, known: &Table) -> Resul
     let listings = services.len() as u64 + u64::from(first.is_some());
     let listed: Vec<(Arc<str>, Vec<DirectoryEntry>, u64)> = stream::iter(services)
         .map(|service| async move {
-            let (entries, revision) = list(client, &path_of(&service)).await?;
+            let (entries, revision) = match list(client, &path_of(&service)).await {
+                // A service that this client may not read must not hide the others.
+                Err(Error::PermissionDenied { .. }) if first.is_some() => (Vec::new(), u64::MAX),
+                listed => listed?,
+            };
             Ok::<_, Error>((service, entries, revision))
         })
         .buffer_unordered(LISTINGS_AT_ONCE)
@@ -96,13 +102,15 @@ pub(super) async fn scan(client: &Client, scope: &Scope, known: &Table) -> Resul
     let revision = listed.iter().map(|(.., revision)| *revision).chain(first).min().unwrap_or(0);
     let (mut table, mut unread) = (Table::new(), Vec::new());
     for (service, entries, _) in listed {
-        for entry in entries.into_iter().filter(|entry| entry.stat.kind == Kind::File && is_name(&entry.name))
-        {
-            let key: Key = (service.clone(), entry.name.into());
+        let drained: BTreeSet<&str> =
+            entries.iter().filter_map(|entry| entry.name.strip_prefix(DRAINED)).collect();
+        for entry in entries.iter().filter(|entry| entry.stat.kind == Kind::File && is_id(&entry.name)) {
+            let (key, is_drained) =
+                ((service.clone(), entry.name.as_str().into()), drained.contains(&*entry.name));
             let version = (entry.stat.instance, entry.stat.modified_revision, entry.stat.checksum);
-            match known.get(&key).filter(|known| known.version == version) {
+            match known.get(&key).filter(|known| known.version == version && known.is_drained == is_drained) {
                 Some(known) => drop(table.insert(key, known.clone())),
-                None => unread.push(key),
+                None => unread.push((key, Some(is_drained))),
             }
         }
     }
@@ -115,24 +123,46 @@ pub(super) async fn scan(client: &Client, scope: &Scope, known: &Table) -> Resul
     Ok(Scanned { revision, table, listings, reads })
 }
 
-/// Reads these files, many at once. None: the file is gone.
-pub(super) async fn read(client: &Client, keys: Vec<Key>) -> Result<Vec<(Key, Option<Entry>)>, Error> {
-    let reads = stream::iter(keys).map(|key| async move {
-        let entry = read_one(client, &key).await?;
+/// Reads these files, many at once, and whether they are drained, unless that is given. None: the file is gone.
+pub(super) async fn read(
+    client: &Client,
+    keys: Vec<(Key, Option<bool>)>,
+) -> Result<Vec<(Key, Option<Entry>)>, Error> {
+    let reads = stream::iter(keys).map(|(key, is_drained)| async move {
+        let entry = read_one(client, &key, is_drained).await?;
         Ok::<_, Error>((key, entry))
     });
     reads.buffer_unordered(READS_AT_ONCE).try_collect().await
 }
 
-async fn read_one(client: &Client, (service, id): &Key) -> Result<Option<Entry>, Error> {
-    let file = match client.get(format!("{}/{id}", path_of(service))).await {
+async fn read_one(
+    client: &Client,
+    (service, id): &Key,
+    is_drained: Option<bool>,
+) -> Result<Option<Entry>, Error> {
+    let drained = async {
+        let Some(known) = is_drained else {
+            return match client.stat(format!("{}/{DRAINED}{id}", path_of(service))).await {
+                Ok(_) => Ok(true),
+                Err(Error::NotFound { .. } | Error::WrongKind { .. } | Error::PermissionDenied { .. }) => {
+                    Ok(false)
+                }
+                Err(error) => Err(error),
+            };
+        };
+        Ok(known)
+    };
+    let (file, is_drained) =
+        join(async { client.get(format!("{}/{id}", path_of(service))).await }, drained).await;
+    let is_drained = is_drained?;
+    let file = match file {
         Ok(file) => file,
         // Only files are instances.
         Err(Error::NotFound { .. } | Error::WrongKind { .. }) => return Ok(None),
         // A file that this client may not read must not hide the others.
         Err(error @ Error::PermissionDenied { .. }) => {
             let invalid = Invalid { what: "the file".into(), problem: error.to_string() };
-            return Ok(Some(Entry { version: (0, 0, 0), contents: Err(invalid) }));
+            return Ok(Some(Entry { version: (0, 0, 0), is_drained, contents: Err(invalid) }));
         }
         Err(error) => return Err(error),
     };
@@ -141,13 +171,14 @@ async fn read_one(client: &Client, (service, id): &Key) -> Result<Option<Entry>,
         Arc::new(Registered {
             service: service.clone(),
             id: id.clone(),
-            instance,
+            instance: Instance { weight: if is_drained { 0 } else { instance.weight }, ..instance },
+            drained: is_drained,
             revision: file.stat.modified_revision,
             generation: file.stat.content_generation,
             permanent: !file.stat.ephemeral,
         })
     });
-    Ok(Some(Entry { version, contents }))
+    Ok(Some(Entry { version, is_drained, contents }))
 }
 
 fn path_of(service: &str) -> String {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use bramah_wire::registry::of_path;
+use bramah_wire::registry::{of_drained_path, of_path};
 use futures_util::FutureExt;
 
 use super::scan::{self, Entry, Key, Scope, Table};
@@ -49,6 +49,8 @@ pub struct ServiceWatch {
 struct LastEvent {
     revision: u64,
     is_deletion: bool,
+    /// One of the events since the last read has drained it, or ended that.
+    changes_drain: bool,
 }
 
 #[derive(Debug, Default)]
@@ -178,13 +180,17 @@ impl ServiceWatch {
             }
             WatchEvent::Happened(event) => {
                 self.newest_event = self.newest_event.max(event.revision);
-                let Some((service, id)) = of_path(&event.path).filter(|(name, _)| self.scope.holds(name))
+                let drained = of_drained_path(&event.path);
+                let Some((service, id)) =
+                    drained.or(of_path(&event.path)).filter(|(name, _)| self.scope.holds(name))
                 else {
                     return;
                 };
+                let key = (service.into(), id.into());
+                let changes_drain =
+                    drained.is_some() || self.changed.get(&key).is_some_and(|last| last.changes_drain);
                 let is_deletion = event.change == watch_events::Change::Deleted;
-                let last = LastEvent { revision: event.revision, is_deletion };
-                self.changed.insert((service.into(), id.into()), last);
+                self.changed.insert(key, LastEvent { revision: event.revision, is_deletion, changes_drain });
             }
         }
     }
@@ -210,11 +216,12 @@ impl ServiceWatch {
         for (key, last) in &self.changed {
             let known = self.table.get(key).map(|entry| entry.version.1);
             match last.is_deletion {
+                _ if last.changes_drain => unread.push((key.clone(), None)),
                 // It was read since, and there was a new instance with this id.
                 true if known.is_some_and(|known| known > last.revision) => {}
                 true => news.push((key.clone(), None)),
                 false if known.is_some_and(|known| known >= last.revision) => {}
-                false => unread.push(key.clone()),
+                false => unread.push((key.clone(), self.table.get(key).map(|entry| entry.is_drained))),
             }
         }
         self.reads.instances.fetch_add(unread.len() as u64, Relaxed);

@@ -86,13 +86,14 @@ impl EncodedService {
         let all = (0..encoded.len()).collect::<Vec<_>>();
         let one = |at: usize| (encoded[at].label.clone(), encoder.set(&encoded, &[at]));
         EncodedService {
-            own: encoder.set(&encoded, &encoder.answered(&encoded, &all)),
+            own: encoder.set(&encoded, &answered(&encoded, &all, zone.none_healthy)),
             // If two ids have the same label, the first one gets it.
             instances: all.iter().rev().map(|&at| one(at)).collect(),
             tags: by_tag
                 .iter()
                 .map(|(tag, members)| {
-                    (tag.clone(), encoder.set(&encoded, &encoder.answered(&encoded, members)))
+                    // A tag often names a role, such as primary, which an instance that has failed no longer has.
+                    (tag.clone(), encoder.set(&encoded, &answered(&encoded, members, NoneHealthy::Nothing)))
                 })
                 .collect(),
             left_out: encoder.left_out,
@@ -200,21 +201,6 @@ impl Encoder<'_> {
         RecordRange { start: start as u32, length: (self.bytes.len() - start) as u16, extras: 0 }
     }
 
-    /// The indexes of the instances to answer together: the healthy ones or, if there are none, those that
-    /// the settings choose. An instance of weight 0 is being drained, and is only included if all are.
-    fn answered(&self, encoded: &[EncodedInstance], members: &[usize]) -> Vec<usize> {
-        let chosen = |from: &[usize], wanted: fn(&EncodedInstance) -> bool| -> Vec<usize> {
-            from.iter().copied().filter(|&at| wanted(&encoded[at])).collect()
-        };
-        let staying = chosen(members, |of| of.weight > 0);
-        let staying = if staying.is_empty() { members.to_vec() } else { staying };
-        let healthy = chosen(&staying, |of| of.healthy);
-        match self.zone.none_healthy {
-            NoneHealthy::All if healthy.is_empty() => staying,
-            _ => healthy,
-        }
-    }
-
     fn set(&self, encoded: &[EncodedInstance], members: &[usize]) -> Set {
         let members = || members.iter().map(|&at| &encoded[at]);
         let addresses = |v6: bool| {
@@ -253,6 +239,19 @@ impl Encoder<'_> {
             shares: Shares::new(distinct.iter().map(|&(_, weight)| weight), rand::random()),
         }
     }
+}
+
+/// The indexes of the instances to answer together: those that are healthy and not being drained, or if there are none, what
+/// `none_healthy` chooses.
+fn answered(encoded: &[EncodedInstance], members: &[usize], none_healthy: NoneHealthy) -> Vec<usize> {
+    let chosen = |from: &[usize], wanted: fn(&EncodedInstance) -> bool| -> Vec<usize> {
+        from.iter().copied().filter(|&at| wanted(&encoded[at])).collect()
+    };
+    let answers_all = none_healthy == NoneHealthy::All;
+    let staying = chosen(members, |of| of.weight > 0);
+    let staying = if staying.is_empty() && answers_all { members.to_vec() } else { staying };
+    let healthy = chosen(&staying, |of| of.healthy);
+    if healthy.is_empty() && answers_all { staying } else { healthy }
 }
 
 fn distinct(addresses: &[IpAddr]) -> Vec<IpAddr> {

@@ -110,7 +110,9 @@ impl World<'_> {
         if members.is_empty() {
             return self.nothing(ResponseCode::NXDomain, true);
         }
-        self.set(name, service, kind, |_| self.shown(members))
+        self.set(name, service, kind, |_| {
+            members.into_iter().filter(|it| it.healthy && it.weight > 0).collect()
+        })
     }
 
     fn of_instance(&self, name: &str, label: &str, service: &str, kind: RecordType) -> Expected {
@@ -123,7 +125,11 @@ impl World<'_> {
 
     fn shown<'i>(&self, members: Vec<&'i Instance>) -> Vec<&'i Instance> {
         let staying: Vec<_> = members.iter().copied().filter(|instance| instance.weight > 0).collect();
-        let members = if staying.is_empty() { members } else { staying };
+        let members = if staying.is_empty() && self.settings.none_healthy == NoneHealthy::All {
+            members
+        } else {
+            staying
+        };
         let healthy: Vec<_> = members.iter().copied().filter(|instance| instance.healthy).collect();
         if healthy.is_empty() && self.settings.none_healthy == NoneHealthy::All { members } else { healthy }
     }

@@ -26,8 +26,7 @@ pub(crate) struct ConnectionState {
     /// Whether bytes wait that the client does not take.
     blocked: AtomicBool,
     requests: AtomicU64,
-    /// Requests that the client gave up before the answer was complete.
-    given_up: AtomicU64,
+    resets: Resets,
     /// The number of the first request that is refused, with all after it.
     refused_from: AtomicU64,
     framing_error: AtomicU8,
@@ -103,8 +102,20 @@ pub(crate) enum Overdue {
     Resets,
 }
 
-/// How many requests a client may give up before their proportion matters.
+/// The requests that the client has given up lately, before their answers began.
+#[derive(Debug, Default)]
+struct Resets {
+    /// When the count starts again.
+    until: AtomicU64,
+    count: AtomicU64,
+    /// How many requests had begun when it started, and how many of those were in flight. A client may give up all of these.
+    begun: AtomicU64,
+    in_flight: AtomicU64,
+}
+
+/// How many requests a client may begin and give up in one window before their proportion matters.
 const FREE_RESETS: u64 = 100;
+const RESET_WINDOW: Duration = Duration::from_secs(1);
 
 impl ConnectionState {
     pub(crate) fn new(clock: Clock) -> Self {
@@ -117,7 +128,7 @@ impl ConnectionState {
             in_flight: AtomicU32::new(0),
             blocked: AtomicBool::new(false),
             requests: AtomicU64::new(0),
-            given_up: AtomicU64::new(0),
+            resets: Resets::default(),
             refused_from: AtomicU64::new(u64::MAX),
             framing_error: AtomicU8::new(0),
             must_reset: AtomicBool::new(false),
@@ -218,11 +229,19 @@ impl ConnectionState {
 
     /// A request ended, by an answer or because the client gave it up.
     pub(crate) fn end(&self, answered: bool) {
-        self.in_flight.fetch_sub(1, Relaxed);
-        self.idle_since.store(self.clock.now().nanos(), Relaxed);
-        if !answered {
-            self.given_up.fetch_add(1, Relaxed);
+        let (in_flight, now) = (self.in_flight.fetch_sub(1, Relaxed), self.clock.now());
+        self.idle_since.store(now.nanos(), Relaxed);
+        if answered {
+            return;
         }
+        let resets = &self.resets;
+        if now.nanos() >= resets.until.load(Relaxed) && !self.is_flooded() {
+            resets.until.store((now + RESET_WINDOW).nanos(), Relaxed);
+            resets.count.store(0, Relaxed);
+            resets.begun.store(self.requests(), Relaxed);
+            resets.in_flight.store((in_flight - 1).into(), Relaxed);
+        }
+        resets.count.fetch_add(1, Relaxed);
     }
 
     /// How many requests have begun.
@@ -272,8 +291,9 @@ impl ConnectionState {
 
     /// Whether the client gives up most of its requests (HTTP/2's *rapid reset*, CVE-2023-44487).
     pub(crate) fn is_flooded(&self) -> bool {
-        let given_up = self.given_up.load(Relaxed);
-        given_up > FREE_RESETS && given_up * 2 > self.requests.load(Relaxed)
+        let Resets { count, begun, in_flight, .. } = &self.resets;
+        let given_up = count.load(Relaxed).saturating_sub(in_flight.load(Relaxed));
+        given_up > FREE_RESETS && given_up * 2 > self.requests() - begun.load(Relaxed)
     }
 
     /// The time limit that this connection exceeds, if any.

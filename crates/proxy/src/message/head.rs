@@ -58,7 +58,7 @@ pub(crate) enum HeadError {
     Hosts,
     #[error("the Host header is not valid; send Host: NAME or NAME:PORT")]
     HostInvalid,
-    #[error("this proxy does not support CONNECT; it forwards requests to one service")]
+    #[error("this proxy does not support CONNECT; it forwards requests only to its own services")]
     Connect,
     #[error("the body exceeds this proxy's size limit; send a smaller one")]
     TooLong,
@@ -69,6 +69,13 @@ pub(crate) enum HeadError {
 pub(crate) struct Host {
     authority: Authority,
     pub(crate) header: HeaderValue,
+}
+
+impl Host {
+    /// Without the port.
+    pub(crate) fn name(&self) -> &str {
+        self.authority.host()
+    }
 }
 
 impl TryFrom<Authority> for Host {

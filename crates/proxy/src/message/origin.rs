@@ -11,6 +11,13 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
+/// The sequencer of the leadership that a request is sent to.
+pub(crate) const SEQUENCER: HeaderName = HeaderName::from_static("x-forwarded-sequencer");
+/// The prefix that a route has removed from the path.
+pub(crate) const PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
+/// The subject of the client's certificate.
+pub(crate) const CLIENT_SUBJECT: HeaderName = HeaderName::from_static("x-forwarded-client-subject");
+
 /// Whether a header says where a request comes from. Only the proxy that receives the request can know that.
 pub(crate) fn is_origin_header(name: &str) -> bool {
     name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip")
@@ -94,8 +101,14 @@ impl Forwarded {
             remove_all(headers, |name| is_origin_header(name.as_str()));
         }
         headers.remove(FORWARDED_FOR);
+        headers.remove(SEQUENCER);
+        self.take_scheme_and_host(headers);
+    }
+
+    /// Moves these two headers out of the map, if they are there.
+    pub(crate) fn take_scheme_and_host(&mut self, headers: &mut HeaderMap) {
         for (name, said) in [(FORWARDED_PROTO, &mut self.proto), (FORWARDED_HOST, &mut self.host)] {
-            if let Some(before) = headers.remove(name).filter(|_| trusted) {
+            if let Some(before) = headers.remove(name) {
                 *said = before;
             }
         }

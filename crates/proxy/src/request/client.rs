@@ -7,22 +7,26 @@ use http::HeaderValue;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use crate::access_log::Entry;
 use crate::downstream::connection_state::ConnectionState;
 use crate::message::head::Host;
+use crate::router::Router;
 use crate::shared::Permit;
-use crate::upstream::directory::Directory;
+use crate::upstream::endpoint::Endpoint;
 use crate::worker::Worker;
 
 /// A client's connection, as its requests see it.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) worker: Arc<Worker>,
-    pub(crate) directory: Arc<Directory>,
+    pub(crate) router: Arc<Router>,
     pub(crate) state: Arc<ConnectionState>,
     pub(crate) address: IpAddr,
     /// The address as a header has it, which is the same for each request.
     pub(crate) address_text: HeaderValue,
     pub(crate) tls: bool,
+    /// The subject of its certificate.
+    pub(crate) subject: Option<HeaderValue>,
     /// The host of the previous request.
     pub(crate) host: Mutex<Option<Host>>,
     /// A tunnel keeps it when HTTP has ended.
@@ -41,12 +45,16 @@ pub(crate) struct ConnectionSlot {
 pub(crate) struct InFlight {
     client: Arc<Client>,
     permit: Option<Permit>,
+    /// Its answer has begun. Giving it up after that is the normal end of a stream, and no attack.
     answered: bool,
+    /// Its line, if there is an access log.
+    pub(crate) entry: Option<Box<Entry>>,
 }
 
 impl InFlight {
     pub(crate) fn new(client: &Arc<Client>) -> Self {
-        InFlight { client: Arc::clone(client), permit: None, answered: false }
+        let entry = client.worker.shared.access_log.as_ref().map(|_| Entry::begin(client.address));
+        InFlight { client: Arc::clone(client), permit: None, answered: false, entry }
     }
 
     /// Holds this permit until the answer is over.
@@ -54,15 +62,32 @@ impl InFlight {
         self.permit = Some(permit);
     }
 
-    /// The answer is over, complete or not. The client did not give up the request.
-    pub(crate) fn answered(&mut self) {
+    pub(crate) fn sent_to(&mut self, endpoint: &Endpoint) {
+        if let Some(entry) = &mut self.entry {
+            (entry.instance, entry.upstream) = (Some(Arc::clone(&endpoint.id)), Some(endpoint.address));
+        }
+    }
+
+    pub(crate) fn answer_begins(&mut self, status: http::StatusCode) {
         self.answered = true;
+        self.entry.iter_mut().for_each(|entry| entry.status = Some(status.as_u16()));
+    }
+
+    pub(crate) fn passed_on(&mut self, bytes: usize) {
+        self.entry.iter_mut().for_each(|entry| entry.bytes += bytes as u64);
+    }
+
+    pub(crate) fn answer_ends(&mut self, is_complete: bool) {
         self.permit = None;
+        self.entry.iter_mut().for_each(|entry| entry.complete = is_complete);
     }
 }
 
 impl Drop for InFlight {
     fn drop(&mut self) {
         self.client.state.end(self.answered);
+        if let Some((entry, log)) = self.entry.take().zip(self.client.worker.shared.access_log.as_ref()) {
+            log.write(entry);
+        }
     }
 }

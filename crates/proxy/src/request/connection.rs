@@ -19,15 +19,16 @@ use tokio_rustls::TlsStream;
 
 use super::client::{Client, ConnectionSlot};
 use super::exchange::handle;
+use crate::certificates::subject_of;
 use crate::downstream::client_stream::ClientStream;
 use crate::downstream::connection_state::{ConnectionState, Notice, Overdue};
 use crate::executor::BoxingExecutor;
 use crate::message::framing::Validator;
 use crate::message::origin::address_text;
+use crate::router::Router;
 use crate::settings::{Settings, Times};
 use crate::stage::{Stage, reached};
 use crate::stream::Stream;
-use crate::upstream::directory::Directory;
 use crate::upstream::http2::CONNECTION_WINDOW;
 use crate::worker::Worker;
 
@@ -37,7 +38,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Serves a connection to its end.
 pub(crate) async fn serve(
     worker: Arc<Worker>,
-    directory: Arc<Directory>,
+    router: Arc<Router>,
     tcp: TcpStream,
     address: SocketAddr,
     slot: ConnectionSlot,
@@ -58,7 +59,8 @@ pub(crate) async fn serve(
     let tls = matches!(stream, Stream::Tls(_));
     let client = Client {
         worker: Arc::clone(&worker),
-        directory,
+        router,
+        subject: stream.peer_certificate().and_then(subject_of),
         state: Arc::clone(&state),
         address: address.ip(),
         address_text: address_text(address.ip()),

@@ -1,5 +1,6 @@
 //! Errors that the proxy itself answers, in the form that HTTP or gRPC expects.
 
+use bramah_routes::Miss;
 use bytes::Bytes;
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
@@ -65,6 +66,7 @@ impl ErrorResponse {
         let code = match self.status {
             StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT => 4,
             StatusCode::PAYLOAD_TOO_LARGE => 8,
+            StatusCode::NOT_FOUND => 12,
             status if status.is_client_error() => 13,
             _ => 14,
         };
@@ -85,6 +87,15 @@ impl From<FramingError> for ErrorResponse {
             _ => StatusCode::BAD_REQUEST,
         };
         ErrorResponse::new(status, error).close_connection()
+    }
+}
+
+impl From<Miss> for ErrorResponse {
+    fn from(miss: Miss) -> Self {
+        ErrorResponse::new(
+            if miss == Miss::NoRoute { StatusCode::NOT_FOUND } else { StatusCode::BAD_REQUEST },
+            miss,
+        )
     }
 }
 

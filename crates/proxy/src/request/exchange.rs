@@ -4,6 +4,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 use bramah_balance::{Outcome, key_of};
 use http::header::HeaderMap;
@@ -17,15 +18,17 @@ use super::client::{Client, InFlight};
 use super::error_response::ErrorResponse;
 use super::forward::{self, Plan};
 use super::response_body::{Recipient, RelayedBody, ResponseBody, is_failure_of_grpc};
-use super::tunnel;
+use super::{routing, tunnel};
+use crate::access_log;
 use crate::idle_timeout::IdleTimeout;
-use crate::message::head::{self, PresentHeaders};
-use crate::message::origin::{Forwarded, Origin};
+use crate::message::head::{self, Host, PresentHeaders};
+use crate::message::origin::{CLIENT_SUBJECT, Forwarded, Origin};
+use crate::router::ActiveRoute;
 use crate::settings::{HashBy, UpstreamHttp};
 use crate::shared::Permit;
 use crate::stage::Stage;
 use crate::upstream::directory::source_key;
-use crate::upstream::request_body::{BodyLimits, ReplayableBody, SharedBody};
+use crate::upstream::request_body::{BodyLimits, BodyProgress, ReplayableBody, SharedBody};
 
 /// Answers a request. There is no error, because every failure has an answer.
 pub(crate) fn handle(
@@ -40,40 +43,83 @@ pub(crate) fn handle(
     async move {
         let present = PresentHeaders::among(&head.headers);
         let grpc = head::is_grpc(&head.headers, present);
-        let version = head.version;
-        let error = 'failed: {
-            if let Some(error) = framing_error {
-                break 'failed ErrorResponse::from(error);
-            }
-            let Checked { body, plan, upgrade } =
-                match check(&client, &mut head, body, present, grpc, &mut in_flight) {
-                    Ok(checked) => checked,
-                    Err(error) => break 'failed error,
-                };
-            let mut response = match forward::forward(&client, &plan, &head, body).await {
-                Ok(upstream) if upstream.0.status() == StatusCode::SWITCHING_PROTOCOLS => {
-                    in_flight.answered();
-                    tunnel::begin(&client, upgrade, upstream)
-                }
-                Ok(upstream) => relay(&client, upstream, in_flight, grpc, version),
-                Err(error) => break 'failed error,
+        let (version, begun, mut matched) = (head.version, Instant::now(), None);
+        in_flight.entry.iter_mut().for_each(|entry| entry.request = Some(access_log::Request::of(&head)));
+        let own_answer = 'own: {
+            let found = framing_error
+                .map_or_else(|| find_route(&client, &mut head, present), |error| Err(error.into()));
+            let (route, host) = match found {
+                Ok((route, host)) => (&**matched.insert(route), host),
+                Err(error) => break 'own Err(error),
             };
-            finish(&client, &mut response, version);
+            if let Some(entry) = in_flight.entry.as_mut().filter(|_| route.counts.is_some()) {
+                entry.route = Some(Arc::clone(&route.written.name));
+            }
+            if let Some(redirect) = routing::redirect(route, &head, &host).transpose() {
+                break 'own redirect;
+            }
+            let request = Unchecked { head: &mut head, body, host, present, grpc };
+            let Checked { body, plan, upgrade } = match check(&client, route, request, &mut in_flight) {
+                Ok(checked) => checked,
+                Err(error) => break 'own Err(error),
+            };
+            let progress = body.as_ref().map(Arc::downgrade).unwrap_or_default();
+            let mut upstream = match forward::forward(&client, &plan, &head, body, &mut in_flight).await {
+                Ok(upstream) => upstream,
+                Err(error) => break 'own Err(error),
+            };
+            routing::set_affinity(
+                route,
+                plan.affinity,
+                &upstream.1.endpoint,
+                client.tls,
+                upstream.0.headers_mut(),
+            );
+            in_flight.answer_begins(upstream.0.status());
+            let mut response = if upstream.0.status() == StatusCode::SWITCHING_PROTOCOLS {
+                tunnel::begin(&client, upgrade, upstream, in_flight.entry.take(), route.times.stream_idle)
+            } else {
+                relay(&client, route, upstream, (in_flight, progress), grpc, version)
+            };
+            finish(&client, Some(route), &mut response, version, begun);
             return Ok(response);
         };
-        // The proxy itself answers, so the client did not give up the request.
-        in_flight.answered();
-        if error.close && error.status.is_client_error() {
-            client.worker.counts().refused.fetch_add(1, Relaxed);
-        }
-        let mut response = error.response(grpc);
-        finish(&client, &mut response, version);
+        let mut response = own_answer.unwrap_or_else(|error| {
+            if error.close && error.status.is_client_error() {
+                client.worker.counts().refused.fetch_add(1, Relaxed);
+            }
+            error.response(grpc)
+        });
+        in_flight.answer_begins(response.status());
+        in_flight.passed_on(response.body().size_hint().lower() as usize);
+        in_flight.answer_ends(true);
+        finish(&client, matched.as_deref(), &mut response, version, begun);
         Ok(response)
     }
 }
 
+fn find_route(
+    client: &Client,
+    head: &mut request::Parts,
+    present: PresentHeaders,
+) -> Result<(Arc<ActiveRoute>, Host), ErrorResponse> {
+    let host =
+        head::check(head, present, client.worker.shared.settings.limits.body_bytes, &mut client.host.lock())?;
+    Ok((routing::route(&client.router, head, &host)?, host))
+}
+
 /// The last step for every answer to a request of this version.
-fn finish(client: &Client, response: &mut Response<ResponseBody>, version: Version) {
+fn finish(
+    client: &Client,
+    route: Option<&ActiveRoute>,
+    response: &mut Response<ResponseBody>,
+    version: Version,
+    begun: Instant,
+) {
+    if let Some(ActiveRoute { written, counts: Some(counts), .. }) = route {
+        routing::set_headers(&written.response_headers, response.headers_mut());
+        counts.answered(response.status(), begun.elapsed());
+    }
     client.state.interim.end();
     if version == Version::HTTP_10 && response.headers().contains_key(http::header::CONNECTION) {
         // The header ends the connection. To an HTTP/1.1 answer, hyper would add `keep-alive` if the client asked for
@@ -81,6 +127,15 @@ fn finish(client: &Client, response: &mut Response<ResponseBody>, version: Versi
         *response.version_mut() = Version::HTTP_10;
     }
     client.worker.counts().answered(response.status());
+}
+
+/// A request that has a route.
+struct Unchecked<'a> {
+    head: &'a mut request::Parts,
+    body: Incoming,
+    host: Host,
+    present: PresentHeaders,
+    grpc: bool,
 }
 
 /// A request that may be forwarded.
@@ -94,15 +149,12 @@ struct Checked<'a> {
 /// Checks a request, and turns its head into what an instance gets.
 fn check<'a>(
     client: &'a Client,
-    head: &mut request::Parts,
-    body: Incoming,
-    present: PresentHeaders,
-    grpc: bool,
+    route: &'a ActiveRoute,
+    Unchecked { head, body, mut host, present, grpc }: Unchecked<'_>,
     in_flight: &mut InFlight,
 ) -> Result<Checked<'a>, ErrorResponse> {
     let shared = &client.worker.shared;
     let limits = &shared.settings.limits;
-    let host = head::check(head, present, limits.body_bytes, &mut client.host.lock())?;
     let Some(permit) = Permit::take(shared, |shared| &shared.requests, limits.requests) else {
         client.worker.counts().over_limit.fetch_add(1, Relaxed);
         let why = "this proxy has reached its limit of concurrent requests; try again later";
@@ -112,8 +164,12 @@ fn check<'a>(
     let (protocol, expects) = (head::upgrade(head, present), head::expects_continue(head, present));
     let origin =
         Origin { client: &client.address_text, tls: client.tls, trusted: shared.settings.trust_forwarded };
-    let forwarded = head::prepare(head, present, &host, origin);
-    let plan = plan(client, head, grpc, protocol.is_some(), forwarded);
+    let mut forwarded = head::prepare(head, present, &host, origin);
+    if let Some(subject) = &client.subject {
+        head.headers.insert(CLIENT_SUBJECT, subject.clone());
+    }
+    routing::set_request_headers(route, &mut head.headers, &mut forwarded, &mut host);
+    let plan = plan(client, route, head, grpc, protocol.is_some(), forwarded);
     // hyper adds one to each request that mentions an upgrade.
     let upgrade = head.extensions.remove().filter(|_| plan.upgrades);
     head.extensions.clear();
@@ -123,9 +179,10 @@ fn check<'a>(
         head::for_http1(head, present, &host);
     }
     let limits = BodyLimits {
-        longest: limits.body_bytes,
+        // A gRPC stream may last for days, and its server limits each message.
+        longest: if grpc { u64::MAX } else { limits.body_bytes },
         kept: shared.settings.retries.kept_body,
-        idle: shared.settings.times.stream_idle,
+        idle: route.times.stream_idle,
     };
     let body = ReplayableBody::of(body, limits);
     if let Some(protocol) = protocol {
@@ -144,6 +201,7 @@ fn check<'a>(
 
 fn plan<'a>(
     client: &'a Client,
+    route: &'a ActiveRoute,
     head: &request::Parts,
     grpc: bool,
     upgrades: bool,
@@ -151,12 +209,16 @@ fn plan<'a>(
 ) -> Plan<'a> {
     let settings = &client.worker.shared.settings;
     let stated = if grpc { head::grpc_timeout(&head.headers) } else { None };
-    let usual = if grpc { settings.times.stream_idle } else { settings.times.request };
+    let usual = if grpc { route.times.stream_idle } else { route.times.request };
+    // A route's own timeout also bounds what a call states.
+    let stated = stated.into_iter().chain(route.written.timeout).min();
     Plan {
         http2: !upgrades && (grpc || settings.upstream_http == UpstreamHttp::Http2),
         upgrades,
         idempotent: head::is_idempotent(&head.method),
-        key: hash_key(client, &head.headers, &forwarded),
+        route,
+        affinity: routing::affinity(route, &head.headers),
+        key: hash_key(client, route, &head.headers, &forwarded),
         limit: stated.unwrap_or(usual),
         interim: (head.version == Version::HTTP_11).then_some(&client.state.interim),
         forwarded,
@@ -164,8 +226,8 @@ fn plan<'a>(
 }
 
 /// The hash key of the request, for policies that hash.
-fn hash_key(client: &Client, headers: &HeaderMap, forwarded: &Forwarded) -> Option<u64> {
-    match client.worker.shared.settings.hash_by.as_ref()? {
+fn hash_key(client: &Client, route: &ActiveRoute, headers: &HeaderMap, forwarded: &Forwarded) -> Option<u64> {
+    match route.hash_by.as_ref()? {
         HashBy::Header(name) => {
             let forwarded = forwarded.headers().into_iter().find(|(known, _)| known == name);
             let value = forwarded.map(|(_, value)| value).or_else(|| headers.get(name));
@@ -179,8 +241,9 @@ fn hash_key(client: &Client, headers: &HeaderMap, forwarded: &Forwarded) -> Opti
 /// Turns an instance's answer into what the client gets.
 fn relay(
     client: &Client,
+    route: &ActiveRoute,
     (response, mut active_call): forward::UpstreamResponse,
-    in_flight: InFlight,
+    (in_flight, request): (InFlight, BodyProgress),
     grpc: bool,
     version: Version,
 ) -> Response<ResponseBody> {
@@ -204,7 +267,8 @@ fn relay(
     let relayed = RelayedBody {
         body,
         call: Some(active_call),
-        idle: IdleTimeout::new(shared.settings.times.stream_idle),
+        idle: IdleTimeout::new(route.times.stream_idle),
+        request,
         outcome: if failed { Outcome::Failure } else { Outcome::Success },
         grpc,
         in_flight,

@@ -6,18 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bramah_balance::{GiveUp, Outcome, PickError, RetryState, Time, TrySettings};
+use bramah_balance::{Call, GiveUp, Outcome, PickError, RetryState, Time, TrySettings};
 use bramah_client::with_causes;
 use futures_util::future::Either;
 use http::{Response, StatusCode, request};
 use tokio::time::Instant;
 
-use super::client::Client;
+use super::client::{Client, InFlight};
 use super::error_response::ErrorResponse;
 use crate::downstream::interim::InterimResponses;
-use crate::message::origin::Forwarded;
+use crate::message::origin::{Forwarded, SEQUENCER};
+use crate::router::ActiveRoute;
 use crate::upstream::active_call::ActiveCall;
-use crate::upstream::endpoint::SendError;
+use crate::upstream::directory::Directory;
+use crate::upstream::endpoint::{Endpoint, SendError};
 use crate::upstream::http1::RequestHead;
 use crate::upstream::request_body::{RequestBodyError, SharedBody};
 use crate::upstream::response_body::UpstreamBody;
@@ -26,6 +28,9 @@ use crate::worker::Worker;
 /// How a request is to be sent.
 #[derive(Debug)]
 pub(crate) struct Plan<'a> {
+    pub(crate) route: &'a ActiveRoute,
+    /// The token in its affinity cookie.
+    pub(crate) affinity: Option<u64>,
     pub(crate) forwarded: Forwarded,
     /// Where to send interim responses.
     pub(crate) interim: Option<&'a InterimResponses>,
@@ -41,6 +46,9 @@ pub(crate) struct Plan<'a> {
 /// The longest first pause if there is no other instance to try. It is Envoy's default, as in `bramah_balance`.
 const PAUSE_FOR_SAME_INSTANCE: Duration = Duration::from_millis(25);
 
+/// A refused connection loads nobody, so up to this many are neither tries nor taken from the budget.
+const MAX_FREE_RETRIES: usize = 16;
+
 const UNREACHABLE: &str = "no instance can take this request; try again later";
 
 /// An instance's answer that has begun, and its call.
@@ -52,16 +60,26 @@ pub(crate) async fn forward(
     plan: &Plan<'_>,
     head: &request::Parts,
     body: Option<SharedBody>,
+    in_flight: &mut InFlight,
 ) -> Result<UpstreamResponse, ErrorResponse> {
     let shared = &client.worker.shared;
     let begun = Instant::now();
     let mut now = shared.clock.at(begun.into_std());
-    shared.budget.earn(now);
-    let mut failures: Option<FailedTries> = None;
+    let (directory, mut again) =
+        choose(plan, now).ok_or_else(|| no_instance(&client.worker, PickError::NoInstances))?;
+    directory.budget.earn(now);
+    let mut failures: Option<FailedTries<'_>> = None;
     loop {
         let avoid = failures.as_ref().map_or(&[][..], |failures| &failures.tried);
-        let active_call = pick(client, now, plan.key, avoid)?;
-        let error = match try_once(plan, &active_call, head, body.as_ref(), begun, now).await {
+        let picked = again.take().map_or_else(|| directory.pick(now, plan.key, avoid), Ok);
+        let (call, endpoint) = picked.map_err(|error| no_instance(&client.worker, error))?;
+        in_flight.sent_to(&endpoint);
+        let mut active_call = ActiveCall::new(call, Arc::clone(&endpoint), Arc::clone(&client.worker));
+        let sent = {
+            let sending = pin!(try_once(plan, (&endpoint, &client.worker), head, body.as_ref(), begun, now));
+            active_call.unless_cut(sending).await
+        };
+        let error = match sent.unwrap_or(Err(SendError::Cut)) {
             Ok(response) => {
                 if let Some(body) = &body {
                     body.lock().stop_keeping();
@@ -76,22 +94,28 @@ pub(crate) async fn forward(
         if let Some(body_error) = body.as_ref().and_then(|body| body.lock().error()) {
             return Err(body_failed(body_error));
         }
-        let failures = failures.get_or_insert_with(|| FailedTries::new(client, begun + plan.limit));
+        let failures =
+            failures.get_or_insert_with(|| FailedTries::new(client, directory, plan, begun + plan.limit));
         Box::pin(failures.wait_for_next(plan, active_call, error, body.as_ref())).await?;
         now = shared.clock.now();
     }
 }
 
-fn pick(
-    client: &Client,
-    now: Time,
-    key: Option<u64>,
-    avoid: &[Arc<str>],
-) -> Result<ActiveCall, ErrorResponse> {
-    match client.directory.pick(now, key, avoid) {
-        Ok((call, endpoint)) => Ok(ActiveCall::new(call, endpoint, Arc::clone(&client.worker))),
-        Err(error) => Err(no_instance(&client.worker, error)),
-    }
+/// The target of a request, and a call to the instance that its cookie names.
+#[allow(clippy::type_complexity, reason = "it is what a pick returns")]
+fn choose<'a>(plan: &Plan<'a>, now: Time) -> Option<(&'a Directory, Option<(Call, Arc<Endpoint>)>)> {
+    let again = plan.affinity.and_then(|token| {
+        let mut weighted = plan.route.targets.iter().filter(|(weight, _)| *weight > 0);
+        weighted.find_map(|(_, directory)| Some((&**directory, Some(directory.pick_again(now, token)?))))
+    });
+    again.or_else(|| Some((&**plan.route.choose(plan.key)?, None)))
+}
+
+/// Whether a request or connection that these instances have refused goes to another one for free.
+pub(crate) fn is_retry_free(worker: &Worker, directory: &Directory, tried: &[Arc<str>]) -> bool {
+    worker.shared.settings.retries.tries > 1
+        && tried.len() <= MAX_FREE_RETRIES
+        && directory.has_untried(tried)
 }
 
 fn no_instance(worker: &Worker, error: PickError) -> ErrorResponse {
@@ -118,15 +142,20 @@ fn unrequested_upgrade(active_call: ActiveCall) -> ErrorResponse {
 /// Sends the request once, within its time limit.
 async fn try_once(
     plan: &Plan<'_>,
-    active_call: &ActiveCall,
+    (endpoint, worker): (&Endpoint, &Worker),
     head: &request::Parts,
     body: Option<&SharedBody>,
     begun: Instant,
     now: Time,
 ) -> Result<Response<UpstreamBody>, SendError> {
-    let (endpoint, worker) = (&active_call.endpoint, &active_call.worker);
+    let with_sequencer = endpoint.term.as_ref().map(|term| {
+        let mut head = Box::new(head.clone());
+        head.headers.insert(SEQUENCER, term.sequencer.clone());
+        head
+    });
+    let head = with_sequencer.as_deref().unwrap_or(head);
     let mut ends = begun + plan.limit;
-    if let Some(each) = worker.shared.settings.times.each_try.filter(|_| plan.idempotent) {
+    if let Some(each) = plan.route.times.each_try.filter(|_| plan.idempotent) {
         ends = ends.min(Instant::now() + each);
     }
     let mut sending = pin!(if plan.http2 {
@@ -158,30 +187,28 @@ async fn try_once(
 }
 
 /// The failed tries of a request.
-struct FailedTries {
+struct FailedTries<'a> {
+    directory: &'a Directory,
+    ends: Instant,
     worker: Arc<Worker>,
     retry_state: RetryState,
     /// The instances that were tried. Others are preferred.
     tried: Vec<Arc<str>>,
 }
 
-impl FailedTries {
-    fn new(client: &Client, ends: Instant) -> Self {
+impl<'a> FailedTries<'a> {
+    fn new(client: &Client, directory: &'a Directory, plan: &Plan<'_>, ends: Instant) -> Self {
         let shared = &client.worker.shared;
         let settings = TrySettings {
             tries: shared.settings.retries.tries,
-            each: shared.settings.times.each_try.unwrap_or(Duration::MAX),
+            each: plan.route.times.each_try.unwrap_or(Duration::MAX),
             // Another instance can be tried at once. The same one needs a pause.
-            first_pause: if client.directory.choices() > 1 {
-                Duration::ZERO
-            } else {
-                PAUSE_FOR_SAME_INSTANCE
-            },
+            first_pause: if directory.choices() > 1 { Duration::ZERO } else { PAUSE_FOR_SAME_INSTANCE },
             ..TrySettings::default()
         };
         let left = ends.saturating_duration_since(Instant::now());
         let retry_state = RetryState::of_call(settings, shared.clock.now() + left);
-        FailedTries { worker: Arc::clone(&client.worker), retry_state, tried: Vec::new() }
+        FailedTries { directory, ends, worker: Arc::clone(&client.worker), retry_state, tried: Vec::new() }
     }
 
     /// Ends a try that failed, and waits until the next one may begin. If there must be none, the error is what the
@@ -198,7 +225,13 @@ impl FailedTries {
         let address = active_call.endpoint.address;
         let failure = Failure::of(&error, plan);
         tracing::debug!(%instance, %address, why = failure.reason, "an attempt failed");
-        active_call.end(if failure.blameless { Outcome::Cancelled } else { Outcome::Failure });
+        let is_unsent = matches!(error, SendError::Unsent(_));
+        if is_unsent {
+            active_call.unreachable();
+        } else {
+            active_call.end(if failure.blameless { Outcome::Cancelled } else { Outcome::Failure });
+        }
+        self.tried.push(Arc::clone(&instance));
         if failure.status == StatusCode::GATEWAY_TIMEOUT {
             self.worker.counts().timed_out.fetch_add(1, Relaxed);
         }
@@ -206,7 +239,12 @@ impl FailedTries {
         if !failure.safe || !replayable {
             return Err(self.give_up(&instance, failure));
         }
-        let retry = match self.retry_state.again(shared.clock.now(), &shared.budget, &shared.random) {
+        if is_unsent && Instant::now() < self.ends && is_retry_free(&self.worker, self.directory, &self.tried)
+        {
+            self.worker.counts().retries.fetch_add(1, Relaxed);
+            return Ok(());
+        }
+        let retry = match self.retry_state.again(shared.clock.now(), &self.directory.budget, &shared.random) {
             Ok(retry) => retry,
             Err(why) => {
                 if why == GiveUp::Budget {
@@ -220,7 +258,6 @@ impl FailedTries {
             tokio::time::sleep(pause).await;
         }
         self.worker.counts().retries.fetch_add(1, Relaxed);
-        self.tried.push(instance);
         Ok(())
     }
 
@@ -256,6 +293,12 @@ impl Failure {
                 reason: format!("its response could not be forwarded: {}", with_causes(error)),
                 safe: *unprocessed || plan.idempotent,
                 blameless: *unprocessed || *stale,
+            },
+            SendError::Cut => Failure {
+                status: StatusCode::BAD_GATEWAY,
+                reason: "it went down, or no longer leads".into(),
+                safe: plan.idempotent,
+                blameless: true,
             },
             SendError::TimedOut => Failure {
                 status: StatusCode::GATEWAY_TIMEOUT,

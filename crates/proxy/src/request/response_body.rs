@@ -13,6 +13,7 @@ use super::client::InFlight;
 use crate::downstream::connection_state::{ConnectionState, Term};
 use crate::idle_timeout::IdleTimeout;
 use crate::upstream::active_call::ActiveCall;
+use crate::upstream::request_body::BodyProgress;
 use crate::upstream::response_body::{ResponseBodyError, UpstreamBody};
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -33,6 +34,8 @@ pub(crate) struct RelayedBody {
     /// The call, until it has ended.
     pub(crate) call: Option<ActiveCall>,
     pub(crate) idle: IdleTimeout,
+    /// The request's body, if it has one. A call is idle only if neither body moves.
+    pub(crate) request: BodyProgress,
     pub(crate) outcome: Outcome,
     pub(crate) grpc: bool,
     pub(crate) in_flight: InFlight,
@@ -93,7 +96,7 @@ impl RelayedBody {
         if let Some(call) = self.call.take() {
             call.complete(&mut self.body, self.outcome);
         }
-        self.in_flight.answered();
+        self.in_flight.answer_ends(true);
         self.recipient.complete();
     }
 
@@ -101,7 +104,7 @@ impl RelayedBody {
         if let Some(call) = self.call.take() {
             call.broken(&error);
         }
-        self.in_flight.answered();
+        self.in_flight.answer_ends(false);
         Poll::Ready(Some(Err(error)))
     }
 }
@@ -126,14 +129,24 @@ impl Body for ResponseBody {
             ResponseBody::Text(text) => return Poll::Ready(Some(Ok(Frame::data(std::mem::take(text))))),
             ResponseBody::Relayed(relayed) => relayed,
         };
-        let Poll::Ready(frame) = Pin::new(&mut relayed.body).poll_frame(cx) else {
+        let polled = Pin::new(&mut relayed.body).poll_frame(cx);
+        if relayed.call.as_mut().is_some_and(|call| call.is_cut(cx)) {
+            return relayed.fail(ResponseBodyError::Cut);
+        }
+        let Poll::Ready(frame) = polled else {
             relayed.recipient.holds_data(false);
-            ready!(relayed.idle.poll(cx));
-            return relayed.fail(ResponseBodyError::Idle);
+            loop {
+                ready!(relayed.idle.poll(cx));
+                if !relayed.request.upgrade().is_some_and(|body| relayed.idle.moved_at(body.lock().moved())) {
+                    return relayed.fail(ResponseBodyError::Idle);
+                }
+            }
         };
         match frame {
             Some(Ok(frame)) => {
                 relayed.idle.moved();
+                relayed.request.upgrade().into_iter().for_each(|body| body.lock().answer_moved());
+                relayed.in_flight.passed_on(frame.data_ref().map_or(0, Bytes::len));
                 relayed.recipient.holds_data(true);
                 if relayed.grpc && frame.trailers_ref().is_some_and(is_failure_of_grpc) {
                     relayed.outcome = Outcome::Failure;

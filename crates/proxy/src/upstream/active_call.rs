@@ -1,9 +1,13 @@
 //! A call at an instance, which tells the balancer how it ends.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll};
 
 use bramah_balance::{Call, Outcome, Time};
+use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::endpoint::Endpoint;
 use super::response_body::{ResponseBodyError, UpstreamBody};
@@ -15,6 +19,7 @@ pub(crate) struct ActiveCall {
     call: Option<Call>,
     pub(crate) endpoint: Arc<Endpoint>,
     pub(crate) worker: Arc<Worker>,
+    cut: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
     /// When the answer began. The latency of a call is the time until then.
     answered: Option<Time>,
 }
@@ -22,7 +27,25 @@ pub(crate) struct ActiveCall {
 impl ActiveCall {
     pub(crate) fn new(call: Call, endpoint: Arc<Endpoint>, worker: Arc<Worker>) -> Self {
         endpoint.counts_of(&worker).calls.fetch_add(1, Relaxed);
-        ActiveCall { call: Some(call), endpoint, worker, answered: None }
+        let cut = endpoint.cut().map(|cut| Box::pin(cut.cancelled_owned()));
+        ActiveCall { call: Some(call), endpoint, worker, cut, answered: None }
+    }
+
+    /// Whether no more bytes of this call may pass, because its instance is down or no longer leads. Otherwise the task is woken when
+    /// that happens.
+    pub(crate) fn is_cut(&mut self, cx: &mut Context<'_>) -> bool {
+        self.cut.as_mut().is_some_and(|cut| cut.as_mut().poll(cx).is_ready() || !self.endpoint.is_trusted())
+    }
+
+    /// Runs work for this call, unless that is cut. It is checked before anything is sent, and before a result counts.
+    pub(crate) async fn unless_cut<T>(&mut self, mut work: Pin<&mut impl Future<Output = T>>) -> Option<T> {
+        let guarded = poll_fn(|cx| {
+            if self.is_cut(cx) {
+                return Poll::Ready(None);
+            }
+            work.as_mut().poll(cx).map(|done| self.endpoint.is_trusted().then_some(done))
+        });
+        guarded.await
     }
 
     /// The answer has begun.
@@ -44,7 +67,7 @@ impl ActiveCall {
 
     /// The answer broke off.
     pub(crate) fn broken(self, error: &ResponseBodyError) {
-        if error.is_caused_by_client() {
+        if error.is_caused_by_client() || matches!(error, ResponseBodyError::Cut) {
             return self.end(Outcome::Cancelled);
         }
         self.worker.counts().broken_answers.fetch_add(1, Relaxed);
@@ -55,6 +78,14 @@ impl ActiveCall {
     /// Ends the call without an outcome, because it says nothing about the instance.
     pub(crate) fn forget(mut self) {
         drop(self.call.take());
+    }
+
+    /// The instance accepted no connection.
+    pub(crate) fn unreachable(mut self) {
+        self.endpoint.counts_of(&self.worker).failures.fetch_add(1, Relaxed);
+        if let Some(call) = self.call.take() {
+            call.end_unreachable(self.worker.clock().now());
+        }
     }
 
     pub(crate) fn end(mut self, outcome: Outcome) {

@@ -3,19 +3,20 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
 use bramah_balance::{
-    Balancer, Call, Instance, PickContext, PickError, Settings as BalancerSettings, Time, key_of,
+    Balancer, Call, Instance, PickContext, PickError, RetryBudget, Settings as BalancerSettings, Time, key_of,
 };
 use fnv::FnvHashMap;
 use parking_lot::Mutex;
 
 use super::endpoint::Endpoint;
-use crate::clock::Clock;
 use crate::metrics::InstanceFigures;
-use crate::settings::Settings;
+use crate::settings::PolicyKind;
+use crate::shared::Shared;
+use crate::term::Term;
 
 /// All instances of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,13 +49,29 @@ impl Upstreams {
 /// would slow it down, but whoever may register instances can do worse.
 type Table = FnvHashMap<Arc<str>, Arc<Endpoint>>;
 
+/// The instances of one backend.
+#[derive(Debug, Default)]
+pub(crate) struct Listed {
+    pub(crate) upstreams: Arc<Upstreams>,
+    /// If they are the addresses of a leader.
+    pub(crate) term: Option<Arc<Term>>,
+}
+
 /// The balancer, and the endpoints of its instances.
 #[derive(Debug)]
 pub(crate) struct Directory {
+    /// For logs and metrics. It is empty if the proxy has no other.
+    name: String,
+    pub(crate) budget: RetryBudget,
     balancer: Balancer,
     table: ArcSwap<Table>,
-    clock: Clock,
-    workers: usize,
+    /// The endpoints by their [tokens](Endpoint::token).
+    tokens: ArcSwap<FnvHashMap<u64, Arc<Endpoint>>>,
+    listed: Mutex<Arc<Listed>>,
+    /// Whether any instance is healthy and has a weight.
+    serves: AtomicBool,
+    panicked: AtomicBool,
+    shared: Arc<Shared>,
     ejections: AtomicU64,
     /// The instances that were ejected at the last check.
     ejected: Mutex<BTreeSet<Arc<str>>>,
@@ -64,9 +81,10 @@ pub(crate) struct Directory {
 const PICKS: usize = 4;
 
 impl Directory {
-    pub(crate) fn new(settings: &Settings, clock: Clock) -> Self {
+    pub(crate) fn new(name: String, policy: PolicyKind, shared: &Arc<Shared>) -> Self {
+        let settings = &shared.settings;
         let balancing = BalancerSettings {
-            policy: settings.policy.policy(settings.seed),
+            policy: policy.policy(settings.seed),
             outliers: settings.outliers.clone(),
             slow_start: settings.slow_start,
             // The proxy calls `maintain`, because building tables for consistent hashing takes too long for a request.
@@ -74,24 +92,36 @@ impl Directory {
             ..BalancerSettings::default()
         };
         Directory {
-            balancer: Balancer::new(balancing, clock.now()),
+            name,
+            budget: RetryBudget::new(settings.retries.budget),
+            balancer: Balancer::new(balancing, shared.clock.now()),
             table: ArcSwap::default(),
-            clock,
-            workers: settings.workers,
+            tokens: ArcSwap::default(),
+            listed: Mutex::default(),
+            serves: AtomicBool::new(false),
+            panicked: AtomicBool::new(false),
+            shared: Arc::clone(shared),
             ejections: AtomicU64::new(0),
             ejected: Mutex::default(),
         }
     }
 
-    /// Replaces the list of instances. Calls under way finish where they are.
-    pub(crate) fn update(&self, upstreams: &Upstreams) {
-        let before = self.table.load_full();
+    /// Replaces the list of instances. Calls under way finish where they are, unless their endpoint [cuts](Endpoint::cut) them.
+    pub(crate) fn update(&self, listed: &Arc<Listed>) {
+        let earlier = std::mem::replace(&mut *self.listed.lock(), Arc::clone(listed));
+        if Arc::ptr_eq(&earlier, listed) {
+            return;
+        }
+        let (Listed { upstreams, term }, before) = (&**listed, self.table.load_full());
+        let is_same_term = earlier.term.as_ref().map(Arc::as_ptr) == term.as_ref().map(Arc::as_ptr);
         let mut after = Table::default();
         for upstream in &upstreams.instances {
             let id = &upstream.instance.id;
-            let known = before.get(id).filter(|known| known.address == upstream.address).cloned();
-            let endpoint =
-                known.unwrap_or_else(|| Arc::new(Endpoint::new(id.clone(), upstream.address, self.workers)));
+            let known =
+                before.get(id).filter(|known| is_same_term && known.address == upstream.address).cloned();
+            let new =
+                || Arc::new(Endpoint::new(&upstream.instance, upstream.address, term.clone(), &self.shared));
+            let endpoint = known.unwrap_or_else(new);
             endpoint.set_healthy(upstream.instance.healthy);
             after.insert(id.clone(), endpoint);
         }
@@ -104,7 +134,13 @@ impl Directory {
             .instances
             .iter()
             .map(|upstream| upstream.instance.clone().at(upstream.address.to_string()));
-        self.balancer.update(self.clock.now(), instances);
+        self.balancer.update(self.shared.clock.now(), instances);
+        self.serves.store(
+            upstreams.instances.iter().any(|it| it.instance.healthy && it.instance.weight > 0),
+            Relaxed,
+        );
+        self.tokens
+            .store(Arc::new(after.values().map(|endpoint| (endpoint.token, Arc::clone(endpoint))).collect()));
         let after = Arc::new(after);
         self.table.store(Arc::clone(&after));
         for (id, endpoint) in before.iter() {
@@ -116,11 +152,19 @@ impl Directory {
 
     /// Lets the balancer do what depends on time, such as ending an ejection.
     pub(crate) fn maintain(&self) {
-        self.balancer.maintain(self.clock.now());
+        self.balancer.maintain(self.shared.clock.now());
         let now: BTreeSet<Arc<str>> = self.balancer.ejected().into_iter().collect();
         let mut before = self.ejected.lock();
-        self.ejections.fetch_add(now.difference(&before).count() as u64, Relaxed);
+        let backend = Some(&*self.name).filter(|name| !name.is_empty());
+        for instance in now.difference(&before) {
+            self.ejections.fetch_add(1, Relaxed);
+            tracing::warn!(backend, %instance, "an instance fails, and gets no calls for a time");
+        }
         *before = now;
+        let panics = self.panics();
+        if !self.panicked.swap(panics, Relaxed) && panics {
+            tracing::warn!(backend, "too few instances work, so failing ones get calls too");
+        }
     }
 
     /// Picks an instance that is not among `avoid` if there is another.
@@ -132,12 +176,39 @@ impl Directory {
     ) -> Result<(Call, Arc<Endpoint>), PickError> {
         let avoid: Vec<&str> = avoid.iter().map(|id| &**id).collect();
         for _ in 0..PICKS {
-            let call = self.balancer.pick(&PickContext { now, key, avoid: &avoid })?;
+            let mut call = self.balancer.pick(&PickContext { now, key, avoid: &avoid })?;
+            if avoid.contains(&call.id()) {
+                call = self.untried(now, &avoid).unwrap_or(call);
+            }
             if let Some(endpoint) = self.table.load().get(call.id()) {
                 return Ok((call, Arc::clone(endpoint)));
             }
         }
         Err(PickError::NoInstances)
+    }
+
+    /// An ejected instance may have recovered, so it is better than one that has just failed this request.
+    fn untried(&self, now: Time, avoid: &[&str]) -> Option<Call> {
+        let listed = Arc::clone(&self.listed.lock());
+        let instances = listed.upstreams.instances.iter().map(|upstream| &upstream.instance);
+        instances
+            .filter(|it| it.weight > 0 && !avoid.contains(&&*it.id))
+            .find_map(|it| self.balancer.call(&it.id, now, true))
+    }
+
+    /// Whether a healthy instance with a weight is not among these.
+    pub(crate) fn has_untried(&self, tried: &[Arc<str>]) -> bool {
+        self.untried(Time::ZERO, &Vec::from_iter(tried.iter().map(|id| &**id))).is_some()
+    }
+
+    /// Begins a call to the instance with this token, if that is healthy. One that is being drained keeps its clients.
+    pub(crate) fn pick_again(&self, now: Time, token: u64) -> Option<(Call, Arc<Endpoint>)> {
+        let endpoint = Arc::clone(self.tokens.load().get(&token)?);
+        Some((self.balancer.call(&endpoint.id, now, false)?, endpoint))
+    }
+
+    pub(crate) fn serves(&self) -> bool {
+        self.serves.load(Relaxed)
     }
 
     /// How many instances can be picked.
@@ -159,13 +230,14 @@ impl Directory {
 
     /// In the order of names.
     pub(crate) fn figures(&self) -> Vec<InstanceFigures> {
-        let (now, set, ejected) = (self.clock.now(), self.balancer.set(), self.balancer.ejected());
+        let (now, set, ejected) = (self.shared.clock.now(), self.balancer.set(), self.balancer.ejected());
         let table = self.table.load();
         let mut all: Vec<_> = table
             .values()
             .map(|endpoint| {
                 let member = set.members().iter().find(|member| *member.id() == *endpoint.id);
                 let mut figures = InstanceFigures {
+                    backend: self.name.clone(),
                     id: endpoint.id.to_string(),
                     address: endpoint.address.to_string(),
                     in_flight: member.map_or(0, |member| member.in_flight()),
@@ -203,6 +275,10 @@ mod tests {
         SocketAddr::from(([127, 0, 0, 1], port))
     }
 
+    fn listed(instances: Vec<Upstream>) -> Arc<Listed> {
+        Arc::new(Listed { upstreams: Arc::new(Upstreams { instances }), term: None })
+    }
+
     fn at(id: &str, port: u16) -> Upstream {
         Upstream { instance: Instance::new(id), address: address(port) }
     }
@@ -210,23 +286,24 @@ mod tests {
     /// Guarantee F-2: an instance that stays keeps its connections; one that moved is another.
     #[test]
     fn an_instance_is_a_name_at_an_address() {
-        let directory = Directory::new(&Settings::default(), Clock::start());
-        assert!(directory.pick(directory.clock.now(), None, &[]).is_err());
-        directory.update(&Upstreams { instances: vec![at("a", 1), at("b", 2)] });
+        let shared = Shared::new(Default::default(), Default::default(), None).unwrap();
+        let directory = Directory::new(String::new(), PolicyKind::Automatic, &Arc::new(shared));
+        assert!(directory.pick(directory.shared.clock.now(), None, &[]).is_err());
+        directory.update(&listed(vec![at("a", 1), at("b", 2)]));
         let before = directory.endpoints();
-        directory.update(&Upstreams { instances: vec![at("a", 1), at("b", 3)] });
+        directory.update(&listed(vec![at("a", 1), at("b", 3)]));
         let after = directory.endpoints();
         assert!(Arc::ptr_eq(&before["a"], &after["a"]) && !Arc::ptr_eq(&before["b"], &after["b"]));
-        let (call, endpoint) = directory.pick(directory.clock.now(), None, &["a".into()]).unwrap();
+        let (call, endpoint) = directory.pick(directory.shared.clock.now(), None, &["a".into()]).unwrap();
         assert_eq!(endpoint.address, address(3));
         assert_eq!(call.member().latency(call.begun_at()), None);
-        call.end(directory.clock.now(), Outcome::Success);
+        call.end(directory.shared.clock.now(), Outcome::Success);
         let latency = |directory: &Directory| {
-            let (call, _) = directory.pick(directory.clock.now(), None, &["a".into()]).unwrap();
+            let (call, _) = directory.pick(directory.shared.clock.now(), None, &["a".into()]).unwrap();
             call.member().latency(call.begun_at()).is_some()
         };
         assert!(latency(&directory), "it is known");
-        directory.update(&Upstreams { instances: vec![at("a", 1), at("b", 4)] });
+        directory.update(&listed(vec![at("a", 1), at("b", 4)]));
         assert!(!latency(&directory), "that was the one at the address before");
     }
 }

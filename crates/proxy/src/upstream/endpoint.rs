@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use bramah_balance::Time;
+use bramah_balance::{Instance, Time, key_of};
 use bramah_client::discovery::is_unprocessed;
 use http::{Request, Response, request};
 use parking_lot::Mutex;
+use rustls_pki_types::ServerName;
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::connection_load::StreamSlot;
 use super::http1::{self, Connection, RequestHead};
@@ -18,7 +21,9 @@ use super::http2::{self, SharedConnection};
 use super::request_body::{RequestBody, SharedBody};
 use super::response_body::{ResponseError, UpstreamBody};
 use crate::metrics::EndpointCounts;
+use crate::shared::Shared;
 use crate::stream::Stream;
+use crate::term::Term;
 use crate::tls::UpstreamTls;
 use crate::worker::Worker;
 
@@ -27,6 +32,14 @@ use crate::worker::Worker;
 pub(crate) struct Endpoint {
     pub(crate) id: Arc<str>,
     pub(crate) address: SocketAddr,
+    /// Stands for it in an affinity cookie.
+    pub(crate) token: u64,
+    /// What its certificate must contain.
+    name: ServerName<'static>,
+    /// If it is the winner of an election.
+    pub(crate) term: Option<Arc<Term>>,
+    /// Ends the calls under way, if they must not outlast its health and its place in the list.
+    cut: Option<Mutex<CancellationToken>>,
     /// Whether it is no longer in the list of instances.
     removed: AtomicBool,
     /// Whether health checks failed.
@@ -72,6 +85,8 @@ pub(crate) enum SendError {
     },
     /// It took too long.
     TimedOut,
+    /// The instance went down, or no longer leads.
+    Cut,
 }
 
 /// Why there is no connection.
@@ -93,9 +108,37 @@ pub(crate) enum ConnectError {
 const MOST_CLOSED: usize = 3;
 
 impl Endpoint {
-    pub(crate) fn new(id: Arc<str>, address: SocketAddr, workers: usize) -> Self {
-        let workers = (0..workers).map(|_| PerWorker::default()).collect();
-        Endpoint { id, address, removed: AtomicBool::new(false), unhealthy: AtomicBool::new(false), workers }
+    pub(crate) fn new(
+        instance: &Instance,
+        address: SocketAddr,
+        term: Option<Arc<Term>>,
+        shared: &Shared,
+    ) -> Self {
+        let host = instance
+            .address
+            .rsplit_once(':')
+            .and_then(|(host, _)| ServerName::try_from(host.to_owned()).ok());
+        Endpoint {
+            id: instance.id.clone(),
+            address,
+            token: key_of(format!("{} {address}", instance.id).as_bytes()),
+            name: host.unwrap_or_else(|| address.ip().into()),
+            cut: (term.is_some() || shared.options.close_on_down).then(Mutex::default),
+            term,
+            removed: AtomicBool::new(false),
+            unhealthy: AtomicBool::new(false),
+            workers: (0..shared.settings.workers).map(|_| PerWorker::default()).collect(),
+        }
+    }
+
+    /// What ends a call that begins now before its time, if anything can.
+    pub(crate) fn cut(&self) -> Option<CancellationToken> {
+        self.cut.as_ref().map(|cut| cut.lock().clone())
+    }
+
+    /// Whether bytes may pass now.
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.term.as_ref().is_none_or(|term| term.is_trusted())
     }
 
     /// What this worker keeps for the endpoint.
@@ -115,7 +158,14 @@ impl Endpoint {
 
     /// The instance has left the list. Requests under way finish, and no connection is kept.
     pub(crate) fn remove(&self) {
+        self.cut.iter().for_each(|cut| cut.lock().cancel());
+        self.retire();
+    }
+
+    /// No route leads to it any more. Nobody would notice the end of a leader's term, so only other instances finish their calls.
+    pub(crate) fn retire(&self) {
         self.removed.store(true, Relaxed);
+        self.cut.iter().filter(|_| self.term.is_some()).for_each(|cut| cut.lock().cancel());
         for worker in &self.workers {
             worker.idle.lock().drain(..).for_each(|mut idle| idle.connection.close());
             worker.shared.lock().clear();
@@ -123,7 +173,10 @@ impl Endpoint {
     }
 
     pub(crate) fn set_healthy(&self, healthy: bool) {
-        self.unhealthy.store(!healthy, Relaxed);
+        let was_healthy = !self.unhealthy.swap(!healthy, Relaxed);
+        if let Some(cut) = self.cut.as_ref().filter(|_| was_healthy && !healthy) {
+            std::mem::take(&mut *cut.lock()).cancel();
+        }
     }
 
     /// Whether the instance is in the list, and healthy according to its checks.
@@ -265,13 +318,18 @@ impl Endpoint {
         Ok(taken)
     }
 
-    /// A new connection as bytes.
-    pub(crate) async fn connect(&self, worker: &Worker, protocol: &[u8]) -> Result<Stream, ConnectError> {
+    /// A new connection as bytes. The `preamble` comes before TLS.
+    pub(crate) async fn connect(
+        &self,
+        worker: &Worker,
+        protocol: &[u8],
+        preamble: &[u8],
+    ) -> Result<Stream, ConnectError> {
         let limit = worker.shared.settings.times.connect;
         let counts = worker.counts();
         counts.upstream_connections.fetch_add(1, Relaxed);
         let tls = worker.shared.tls.upstream();
-        let connected = timeout(limit, connect(self.address, tls.as_deref(), protocol)).await;
+        let connected = timeout(limit, self.open(tls.as_deref(), protocol, preamble)).await;
         let connected = match connected {
             Ok(connected) => connected.map_err(|error| ConnectError::Io(self.address, error)),
             Err(_) => Err(ConnectError::TimedOut(self.address, limit)),
@@ -283,12 +341,12 @@ impl Endpoint {
     }
 
     async fn connect_http1(&self, worker: &Worker) -> Result<Box<Connection>, ConnectError> {
-        let stream = self.connect(worker, b"http/1.1").await?;
+        let stream = self.connect(worker, b"http/1.1", b"").await?;
         Ok(Connection::new(stream, worker.shared.settings.limits.head_bytes * 4))
     }
 
     async fn connect_http2(&self, worker: &Worker) -> Result<SharedConnection, ConnectError> {
-        let stream = self.connect(worker, b"h2").await?;
+        let stream = self.connect(worker, b"h2", b"").await?;
         // Without these socket options, the connection works as well until the instance disappears.
         let _ = http2::detect_silence(stream.tcp());
         let limit = worker.shared.settings.times.connect;
@@ -297,13 +355,19 @@ impl Endpoint {
         let begun = begun.map_err(|_| ConnectError::TimedOut(self.address, limit))?;
         begun.map_err(|error| ConnectError::Handshake(self.address, error))
     }
-}
 
-async fn connect(address: SocketAddr, tls: Option<&UpstreamTls>, protocol: &[u8]) -> std::io::Result<Stream> {
-    let tcp = TcpStream::connect(address).await?;
-    tcp.set_nodelay(true)?;
-    match tls {
-        Some(tls) => Ok(Stream::Tls(Box::new(tls.connect(address, tcp, protocol).await?))),
-        None => Ok(Stream::Plain(tcp)),
+    async fn open(
+        &self,
+        tls: Option<&UpstreamTls>,
+        protocol: &[u8],
+        preamble: &[u8],
+    ) -> std::io::Result<Stream> {
+        let mut tcp = TcpStream::connect(self.address).await?;
+        tcp.set_nodelay(true)?;
+        tcp.write_all(preamble).await?;
+        match tls {
+            Some(tls) => Ok(Stream::Tls(Box::new(tls.connect(&self.name, tcp, protocol).await?))),
+            None => Ok(Stream::Plain(tcp)),
+        }
     }
 }

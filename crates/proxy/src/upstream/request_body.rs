@@ -97,6 +97,16 @@ impl ReplayableBody {
         self.replayable = false;
     }
 
+    /// The answer has moved, so the call is not idle although the client sends nothing.
+    pub(crate) fn answer_moved(&mut self) {
+        self.idle.moved();
+    }
+
+    /// When the latest part came.
+    pub(crate) fn moved(&self) -> Instant {
+        self.moved
+    }
+
     /// Why the body failed, if the client is to blame.
     pub(crate) fn error(&self) -> Option<RequestBodyError> {
         self.error

@@ -26,6 +26,8 @@ pub(crate) enum ResponseBodyError {
     Broken(#[from] ResponseError),
     #[error("timed out waiting for the instance's response body")]
     Idle,
+    #[error("the instance is down, or no longer leads")]
+    Cut,
 }
 
 impl ResponseBodyError {

@@ -6,6 +6,7 @@ mod follow;
 mod framing;
 mod hostile;
 mod http2_errors;
+mod options;
 mod retry;
 mod secure;
 mod sharing;

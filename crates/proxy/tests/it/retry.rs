@@ -157,7 +157,7 @@ async fn f_2_the_budget_bounds_retries() {
     let (bad, count) = closes().await;
     let budget = BudgetSettings { per_call: 0.2, per_second: 0.0, window: Duration::from_secs(1_000) };
     let retries = Retries { budget, ..Retries::default() };
-    let running = Running::start(Settings { retries, ..in_turns() }, &[bad, nobody().await]).await;
+    let running = Running::start(Settings { retries, ..in_turns() }, &[bad, closes().await.0]).await;
     let mut client = running.client().await;
     for _ in 0..50 {
         assert!([502, 503].contains(&client.get("/").await.status));

@@ -269,3 +269,53 @@ async fn f_2_bad_files_are_named() {
         Proxy::start(Settings { listen, ..Settings::default() }, told).await.expect_err("a taken port");
     assert!(error.to_string().contains(&listen.to_string()), "{error}");
 }
+
+#[tokio::test]
+async fn the_name_chooses_among_the_certificates_of_a_folder_that_is_reloaded() {
+    let (server, folder, local) = (Server::named("a").await, tempfile::tempdir().unwrap(), Identity::new());
+    let other = rcgen::generate_simple_self_signed(["*.example".to_owned()]).unwrap();
+    std::fs::write(folder.path().join("a.pem"), other.cert.pem() + &other.signing_key.serialize_pem())
+        .unwrap();
+    let running = Running::start_with(Settings::default(), &[server.address], |it| {
+        it.certificates = Some(folder.path().into())
+    })
+    .await;
+    assert!(local.try_to_connect(running.address(), b"http/1.1").await.is_err());
+    std::fs::copy(local.file("key.pem"), folder.path().join("z.key")).unwrap();
+    std::fs::copy(local.file("cert.pem"), folder.path().join("z.crt")).unwrap();
+    within(async {
+        while local.try_to_connect(running.address(), b"http/1.1").await.is_err() {
+            tokio::time::sleep(SHORT / 10).await;
+        }
+    })
+    .await;
+    std::fs::write(folder.path().join("broken.pem"), "nothing").unwrap();
+    assert!(running.proxy.renew_tls().is_err() && running.figures().tls_failing);
+    local.connect(running.address(), b"http/1.1").await;
+}
+
+#[tokio::test]
+async fn one_proxy_shows_its_certificate_to_another_and_verifies_its_host_name() {
+    let (server, of_inner, of_outer) = (Server::mirror(false).await, Identity::new(), Identity::new());
+    let settings = Settings { tls: Some(of_inner.for_clients()), ..Settings::default() };
+    let inner = Running::start_with(settings, &[server.address], |it| {
+        it.client_roots = Some(of_outer.file("cert.pem"))
+    })
+    .await;
+    for certificate in [None, Some(of_outer.for_clients())] {
+        let (is_shown, upstream_tls) = (certificate.is_some(), Some(of_inner.for_instances(None)));
+        let settings = Settings { upstream_tls, ..Settings::default() };
+        let outer =
+            Running::start_with(settings, &[], |options| options.upstream_certificate = certificate).await;
+        let named = bramah_proxy::Upstream {
+            instance: bramah_proxy::Instance::new("a").at("localhost:1"),
+            address: inner.address(),
+        };
+        outer.instances.send_replace(Arc::new(bramah_proxy::Upstreams { instances: vec![named] }));
+        while within(outer.client().await.get("/")).await.status == 503
+            && outer.figures().upstream_connections == 0
+        {}
+        let body = outer.client().await.get("/").await.body;
+        assert_eq!(body.contains("x-forwarded-client-subject: CN=rcgen"), is_shown, "{body}");
+    }
+}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use bramah_proxy::{Figures, Instance, Limits, Proxy, Settings, Times, Upstream, Upstreams};
+use bramah_proxy::{Figures, Instance, Limits, Options, Proxy, Settings, Source, Times, Upstream, Upstreams};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::combinators::BoxBody;
@@ -67,8 +67,18 @@ pub(crate) struct Running {
 
 impl Running {
     pub(crate) async fn start(settings: Settings, addresses: &[SocketAddr]) -> Self {
+        Self::start_with(settings, addresses, |_| {}).await
+    }
+
+    pub(crate) async fn start_with(
+        settings: Settings,
+        addresses: &[SocketAddr],
+        set: impl FnOnce(&mut Options),
+    ) -> Self {
         let (instances, told) = watch::channel(Arc::new(Upstreams::fixed(addresses.iter().copied())));
-        let proxy = Proxy::start(settings, told).await.expect("a proxy");
+        let mut options = Options::default();
+        set(&mut options);
+        let proxy = Proxy::start_with(settings, options, &Source::of_lists(told)).await.expect("a proxy");
         Running { proxy, instances }
     }
 

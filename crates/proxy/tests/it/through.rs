@@ -44,11 +44,14 @@ async fn f_2_upgrades_become_tunnels() {
         client.send(message).await;
         assert_eq!(read_exactly(&mut client, message.len()).await, message);
     }
-    assert_eq!((running.figures().tunnels, running.figures().requests_now), (1, 1));
+    assert_eq!(
+        (running.figures().tunnels, running.figures().requests_now),
+        (1, 0),
+        "it leaves room for requests"
+    );
     client.tcp.shutdown().await.expect("its half is closed");
     assert_eq!(client.rest().await, (String::new(), true));
-    until("it is over", || running.figures().requests_now == 0).await;
-    assert_eq!(running.figures().instances[0].in_flight, 0);
+    until("it is over", || running.figures().instances[0].in_flight == 0).await;
 }
 
 /// Guarantee F-2: an instance may refuse; then it's an answer like others. One that can't be reached is passed over.

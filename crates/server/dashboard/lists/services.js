@@ -23,12 +23,13 @@ const size = ({ passing, warning, critical }) => passing + warning + critical;
 function state(service) {
   if (size(service) === 0) return "unknown";
   if (service.critical === size(service)) return "bad";
-  return service.passing === size(service) ? "well" : "warn";
+  return service.passing === size(service) && !service.unchecked ? "well" : "warn";
 }
 
 /** @param {Service} service */
 function summary(service) {
   if (size(service) === 0) return `${service.name} has no instances.`;
+  if (service.unchecked) return `Nobody runs the checks of ${service.name}, so its health may be wrong.`;
   return `${service.name} has ${number(service.passing)} of ${count(size(service), "instance")} passing.`;
 }
 
@@ -81,8 +82,8 @@ const texts = ({ id, health, address, port, zone, tags = [] }) => [id, health, `
 function One({ name }) {
   const pages = usePages();
   const { filter, field } = useFilter("Name, health, zone, tag…", () => pages.skipTo(""));
-  return live(usePoll(name, () => read("services/", name)), ({ instances }) => {
-    const service = { name, passing: 0, warning: 0, critical: 0 };
+  return live(usePoll(name, () => read("services/", name)), ({ instances, unchecked = false }) => {
+    const service = { name, unchecked, passing: 0, warning: 0, critical: 0 };
     for (const { health } of instances) service[health] += 1;
     const sorted = instances.toSorted((one, other) => HEALTHS.indexOf(other.health) - HEALTHS.indexOf(one.health));
     const { rows, buttons } = pageOf(sorted.filter((instance) => matches(filter, texts(instance))), pages);

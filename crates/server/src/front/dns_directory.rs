@@ -13,7 +13,7 @@ use bramah_cell::Cell;
 use bramah_cell::internal::Backoff;
 use bramah_dns::{Instance, Service, View};
 use bramah_machine::{Event, NodeKind, Path, State};
-use bramah_wire::registry::{self, ROOT};
+use bramah_wire::registry::{self, DRAINED, ROOT};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -99,9 +99,10 @@ fn look_up(state: &State, path: &Path, view: &mut View) {
         (SERVICE_DEPTH, _) => drop(service(state, path, view)),
         (INSTANCE_DEPTH, Some(directory)) => {
             let Some(service) = service(state, &directory, view) else { return };
-            match instance(state, path) {
-                Some(instance) => drop(service.instances.insert(path.name().into(), Arc::new(instance))),
-                None => drop(service.instances.remove(path.name())),
+            let id = path.name().strip_prefix(DRAINED).unwrap_or(path.name());
+            match instance(state, &directory, id) {
+                Some(instance) => drop(service.instances.insert(id.into(), Arc::new(instance))),
+                None => drop(service.instances.remove(id)),
             }
         }
         _ => {}
@@ -121,9 +122,12 @@ fn service<'a>(state: &State, directory: &Path, view: &'a mut View) -> Option<&'
 
 /// `None` for a node that is not an instance, that not everybody may read, or whose address is a host name:
 /// DNS answers with IP addresses.
-fn instance(state: &State, path: &Path) -> Option<Instance> {
-    let file = state.permissions_of_everybody().read(path).and_then(|node| node.contents()).ok()?;
-    dns_instance(&registry::Instance::decode(&file.contents).ok()?)
+fn instance(state: &State, directory: &Path, id: &str) -> Option<Instance> {
+    let path = |prefix: &str| Path::parse(&format!("{directory}/{prefix}{id}")).ok();
+    let file = state.permissions_of_everybody().read(&path("")?).and_then(|node| node.contents()).ok()?;
+    let instance = dns_instance(&registry::Instance::decode(&file.contents).ok()?)?;
+    let is_drained = path(DRAINED).is_some_and(|marker| state.node(&marker).is_some());
+    Some(Instance { weight: if is_drained { 0 } else { instance.weight }, ..instance })
 }
 
 /// Converts a service registry instance for DNS. Returns `None` if its address is a host name.

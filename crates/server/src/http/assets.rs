@@ -30,6 +30,7 @@ pub(super) static ASSETS: &[(&str, &str)] = assets![
     "lib/scan.js",
     "lists/cells.js",
     "lists/locks.js",
+    "lists/routes.js",
     "lists/services.js",
     "lists/session.js",
     "lists/sessions.js",

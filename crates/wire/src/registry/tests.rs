@@ -46,7 +46,7 @@ fn what_is_no_instance_is_refused_with_the_reason() {
         (r#"{"address":"a..b","port":1}"#, "address: "),
         (r#"{"address":"a","port":1,"weight":65536}"#, "weight: 65536 is more"),
         (r#"{"address":"a","port":1,"zone":""}"#, "zone: \"\" is not a valid name"),
-        (r#"{"address":"a","port":1,"tags":["V2"]}"#, "tag: \"V2\" is not a valid name"),
+        (r#"{"address":"a","port":1,"tags":["V2 "]}"#, "tag: \"V2 \" is not a valid name"),
         (r#"{"address":"a","port":1,"metadata":{"a=b":""}}"#, "metadata: the key \"a=b\""),
         (r#"{"address":"a","port":1,"metadata":{"a":"\u0000"}}"#, "metadata \"a\": it contains a control"),
         (r#"{"address":"a","port":1,"health":"fine"}"#, "the file: unknown variant `fine`"),
@@ -79,7 +79,7 @@ fn sizes_are_bounded() {
     let padded = format!("{{\"address\":\"a\",\"port\":1}}{}", " ".repeat(MAX_INSTANCE_BYTES));
     assert!(problem(&padded).contains("at most 16384"));
     assert!(tagged(vec!["a".repeat(63)]).validate().is_ok());
-    assert!(tagged(vec!["a".repeat(64)]).validate().is_err());
+    assert!(tagged(vec!["a".repeat(MAX_TAG_BYTES + 1)]).validate().is_err());
 }
 
 #[test]

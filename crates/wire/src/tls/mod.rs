@@ -22,6 +22,7 @@ mod connecting;
 mod accepting;
 mod encrypted_transport;
 mod preflight;
+mod unverified;
 
 pub use accepting::AcceptSettings;
 pub use configuration::{CertificateFiles, client_config, server_config};
@@ -32,6 +33,7 @@ pub use file_error::TlsError;
 pub use files::{certificates, private_key, roots};
 pub use members::member_name;
 pub use renewal::{CHECK_AGAIN, FileStamps, Renewed};
+pub use unverified::connect_unverified;
 
 #[cfg(test)]
 mod tests;

@@ -3,9 +3,10 @@
 import asyncio
 import contextlib
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 
-from .._instance import Instance, decode, is_name, service_path
+from .._instance import DRAINED, Instance, decode, is_id, is_name, service_path
 from .._proto import bramah_pb2 as pb
 from .._sequencer import Elected, Sequencer
 from .._values import DirectoryEntry, Event, File, Listing, canonical, split_cell, to_file, to_stat
@@ -42,11 +43,13 @@ async def _read_pages(router: Router, path: str, timeout: float | None) -> Listi
         request.after, request.at_revision = entries[-1].name, page.revision
 
 
-async def list_names(router: Router, path: str, timeout: float | None) -> list[str]:
+async def list_names(
+    router: Router, path: str, timeout: float | None, is_wanted: Callable[[str], bool] = is_name
+) -> list[str]:
     """Lists the children of a registry directory, which need not exist."""
     try:
         listing = await list_directory(router, path, timeout)
-        return [entry.name for entry in listing.entries if is_name(entry.name)]
+        return [entry.name for entry in listing.entries if is_wanted(entry.name)]
     except NotFound:
         return []
 
@@ -80,20 +83,31 @@ class ServiceReader:
         """Reads the instances that the events name, or all of them."""
         found: dict[str, Instance | None] = {}
         if events is None or any(event.path == self.path for event in events):
-            names = await list_names(self._router, self.path, timeout)
+            changed = set(await list_names(self._router, self.path, timeout, bool))
+            unsure = {name.removeprefix(DRAINED) for name in changed if name.startswith(DRAINED)}
         else:
             found.update(self._known)
-            names = list(filter(is_name, {event.path.removeprefix(f"{self.path}/") for event in events}))
+            changed = {event.path.removeprefix(f"{self.path}/").removeprefix(DRAINED) for event in events}
+            unsure = changed
+        names = list(filter(is_id, changed))
         for start in range(0, len(names), _PARALLEL_READS):
             batch = names[start : start + _PARALLEL_READS]
-            instances = await asyncio.gather(*(self._read_one(name, timeout) for name in batch))
+            instances = await asyncio.gather(
+                *(self._read_one(name, name in unsure, timeout) for name in batch)
+            )
             found.update(zip(batch, instances, strict=True))
         self._known = {name: instance for name in sorted(found) if (instance := found[name])}
         return self._known
 
-    async def _read_one(self, name: str, timeout: float | None) -> Instance | None:
+    async def _read_one(self, name: str, may_be_drained: bool, timeout: float | None) -> Instance | None:
         try:
             file = await read_file(self._router, f"{self.path}/{name}", timeout)
+            if (
+                file
+                and may_be_drained
+                and await read_file(self._router, f"{self.path}/{DRAINED}{name}", timeout)
+            ):
+                return replace(decode(file.contents), weight=0)
             return decode(file.contents) if file else None
         except (InvalidArgument, WrongKind, PermissionDenied) as error:
             log.warning("ignoring the instance %s/%s: %s", self.path, name, error)

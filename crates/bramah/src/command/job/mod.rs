@@ -68,6 +68,8 @@ pub(crate) struct Job<'a> {
     pub(crate) environment: &'a [(&'a str, String)],
     /// Time between SIGTERM and SIGKILL.
     pub(crate) grace: Duration,
+    /// How long a signal to end waits after `first`. A further signal ends the wait.
+    pub(crate) shutdown_delay: Duration,
     /// The session that the command must not outlive, and how long after its end nobody else gets the lock.
     pub(crate) session: Option<(&'a Client, Duration)>,
     /// The command reacts to one event of many. It gets no standard input, and processes that it leaves
@@ -132,6 +134,9 @@ impl Job<'_> {
                 signal = signals.next() => {
                     if ends_service(signal) && !std::mem::replace(&mut is_told, true) {
                         first.as_mut().await;
+                        if !self.shutdown_delay.is_zero() {
+                            let _ = tokio::time::timeout(self.shutdown_delay, signals.next()).await;
+                        }
                     }
                     send(&mut instructions, Instruction::Pass(signal)).await;
                 }

@@ -12,6 +12,7 @@ mod sessions;
 mod locks;
 mod elections;
 mod services;
+mod route_tables;
 mod prometheus;
 mod watch;
 mod keyspace;
@@ -37,6 +38,7 @@ pub(super) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         locks::routes(),
         elections::routes(),
         services::routes(),
+        route_tables::routes(),
         prometheus::routes(),
         watch::routes(),
         keyspace::routes(),

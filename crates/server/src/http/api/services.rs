@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bramah_machine::{NodeKind, Path, Permissions, Refusal};
+use bramah_machine::{NodeKind, Path, Permissions, Refusal, State};
 use bramah_wire::registry;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
@@ -97,6 +97,9 @@ struct Service {
     passing: usize,
     warning: usize,
     critical: usize,
+    /// Instances have a check that nobody runs, so their health may be wrong.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unchecked: bool,
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -113,6 +116,9 @@ struct LookUpOptions {
 #[derive(Serialize, JsonSchema)]
 struct Instances {
     instances: Vec<Registered>,
+    /// Instances have a check that nobody runs, so their health may be wrong.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unchecked: bool,
     /// The revision after which a watch of `/services/SERVICE` can start.
     revision: u64,
 }
@@ -122,6 +128,9 @@ pub(super) struct Registered {
     pub(super) id: String,
     /// Whether the instance is removed when the session that registered it ends.
     ephemeral: bool,
+    /// An operator has drained it, so its weight is 0.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    drained: bool,
     /// The revision at which the instance last changed.
     revision: u64,
     #[serde(flatten)]
@@ -132,7 +141,9 @@ pub(super) struct Registered {
 async fn list(call: Call, _: Empty, (): ()) -> Result<Services> {
     let reading = call.read_many(|call, state| {
         let permissions = state.permissions(call.principal());
-        Ok(Services { services: readable(&permissions)?.map(service).collect() })
+        Ok(Services {
+            services: readable(&permissions)?.map(|(name, all)| service(state, name, &all)).collect(),
+        })
     });
     reading.await
 }
@@ -145,21 +156,29 @@ pub(super) fn readable<'a>(
     Ok(names.filter_map(|name| instances(permissions, &name).ok().map(|all| (name, all))))
 }
 
-fn service((name, all): (String, Vec<Registered>)) -> Service {
+fn is_unchecked(state: &State, service: &str, all: &[Registered]) -> bool {
+    let is_locked = |path: Path| state.lock(&path).is_some_and(|lock| lock.holders().next().is_some());
+    all.iter().any(|one| !one.ephemeral && one.instance.check.is_some())
+        && !Path::parse(&registry::checks_path(service)).is_ok_and(is_locked)
+}
+
+fn service(state: &State, name: String, all: &[Registered]) -> Service {
     use registry::Health::{Critical, Passing, Warning};
     let count = |health| all.iter().filter(|one| one.instance.health == health).count();
-    Service { name, passing: count(Passing), warning: count(Warning), critical: count(Critical) }
+    let unchecked = is_unchecked(state, &name, all);
+    Service { name, unchecked, passing: count(Passing), warning: count(Warning), critical: count(Critical) }
 }
 
 async fn look_up(call: Call, wanted: LookUpOptions, (): ()) -> Result<Instances> {
     let reading = call.read_many(move |call, state| {
         let mut instances = instances(&state.permissions(call.principal()), &call.path[1..])?;
+        let unchecked = is_unchecked(state, &call.path[1..], &instances);
         instances.retain(|Registered { instance, .. }| {
             (!wanted.healthy || instance.health.serves())
                 && wanted.tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
                 && (wanted.zone.is_none() || wanted.zone == instance.zone)
         });
-        Ok(Instances { instances, revision: state.revision() })
+        Ok(Instances { instances, unchecked, revision: state.revision() })
     });
     reading.await
 }
@@ -167,28 +186,36 @@ async fn look_up(call: Call, wanted: LookUpOptions, (): ()) -> Result<Instances>
 /// Leaves out files that the caller may not read, or that describe no instance.
 pub(super) fn instances(permissions: &Permissions<'_>, service: &str) -> Result<Vec<Registered>> {
     let directory = registry::service_path(service).map_err(Problem::invalid)?;
-    let read = |id: String| {
+    let files = children(permissions, &directory, NodeKind::File)?;
+    let read = |id: &String| {
         let file =
             permissions.read(&Path::parse(&format!("{directory}/{id}")).ok()?).ok()?.contents().ok()?;
+        let (mut instance, stat) = (registry::Instance::decode(&file.contents).ok()?, file.stat);
+        let drained = files.binary_search(&format!("{}{id}", registry::DRAINED)).is_ok();
+        instance.weight *= u32::from(!drained);
         Some(Registered {
-            id,
-            ephemeral: file.stat.ephemeral,
-            revision: file.stat.modified_revision,
-            instance: registry::Instance::decode(&file.contents).ok()?,
+            id: id.clone(),
+            ephemeral: stat.ephemeral,
+            drained,
+            revision: stat.modified_revision,
+            instance,
         })
     };
-    Ok(children(permissions, &directory, NodeKind::File)?.into_iter().filter_map(read).collect())
+    Ok(files.iter().filter(|name| registry::is_id(name)).filter_map(read).collect())
 }
 
-fn children(permissions: &Permissions<'_>, directory: &str, kind: NodeKind) -> Result<Vec<String>> {
+/// The sorted names of the nodes of one kind.
+pub(super) fn children(
+    permissions: &Permissions<'_>,
+    directory: &str,
+    kind: NodeKind,
+) -> Result<Vec<String>> {
     let directory = Path::parse(directory).map_err(Problem::invalid)?;
     let (entries, _) = match permissions.read(&directory).and_then(|node| node.directory(None, usize::MAX)) {
         Err(Refusal::NotFound { .. }) => return Ok(Vec::new()),
         listed => listed?,
     };
-    let entries =
-        entries.into_iter().filter(|entry| entry.stat.kind == kind && registry::is_name(&entry.name));
-    Ok(entries.map(|entry| entry.name).collect())
+    Ok(entries.into_iter().filter(|entry| entry.stat.kind == kind).map(|entry| entry.name).collect())
 }
 
 fn instance_path(call: &Call) -> Result<Path> {

@@ -36,7 +36,7 @@ async fn what_is_registered_is_found() {
             .await
             .unwrap();
         clients[2].set("/services/web/wrong", "port 80").await.unwrap();
-        clients[2].set("/services/web/No-Name", "").await.unwrap();
+        clients[2].set("/services/web/no name", "").await.unwrap();
         clients[2].mkdir("/services/web/directory").await.unwrap();
         put(&clients[2], "fixed", &here(1)).await;
         let found = registry.lookup("web").await.unwrap();

@@ -1,0 +1,205 @@
+//! The task that follows a cell for a proxy. It never gives up, and what it knew last stays in use.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bramah_client::discovery::Follower;
+use bramah_client::{Client, ClientBuilder, Error, SessionState};
+use bramah_routes::{DIRECTORY, Table, from_stored};
+use futures_util::FutureExt;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use super::known::{Knowledge, Known, learn};
+use super::leaders::Leaders;
+use super::state::{self, Saved};
+use super::wanted::{SourceError, Wanted};
+use crate::catalog::Condition;
+
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How often the age is updated, and changes are saved.
+const TICK: Duration = Duration::from_millis(250);
+/// How often an unchanged state file is marked as current.
+const TOUCH_EVERY: Duration = Duration::from_secs(5);
+
+/// How far the task has come.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Progress {
+    pub(super) cell: String,
+    pub(super) client: Option<Client>,
+    /// It lasts as long as this, so that its snapshots go on.
+    follower: Option<Follower>,
+    /// All that is known comes from the cell, and not from the state folder.
+    pub(super) is_live: bool,
+    /// The last error that another attempt would get too.
+    pub(super) refusal: Option<SourceError>,
+    /// It has written the state file, or tried to.
+    pub(super) has_saved: bool,
+    is_table_unread: bool,
+}
+
+pub(super) struct Following {
+    pub(super) builder: ClientBuilder,
+    pub(super) wanted: Wanted,
+    pub(super) is_strict: bool,
+    pub(super) all_services: bool,
+    pub(super) state_file: Option<PathBuf>,
+    pub(super) knowledge: Knowledge,
+    pub(super) condition: Arc<Condition>,
+    pub(super) progress: watch::Sender<Progress>,
+}
+
+impl Following {
+    /// `age` is that of what is known at first.
+    pub(super) async fn run(self, age: Duration) {
+        tokio::join!(self.follow(), self.keep_state(age));
+    }
+
+    async fn follow(&self) {
+        let client = self.persist(|| self.builder.clone().connect()).await;
+        self.progress.send_modify(|progress| {
+            (progress.cell, progress.client) =
+                (client.session().map(|it| it.cell).unwrap_or_default(), Some(client.clone()));
+        });
+        let registry = client.registry();
+        let follower = match &self.wanted {
+            Wanted::Leader(_) if !self.all_services => None,
+            Wanted::Service(chosen) if !self.all_services => {
+                Some(self.persist(|| registry.follow(&chosen.service)).await)
+            }
+            _ => Some(self.persist(|| registry.follow_all()).await),
+        };
+        self.progress.send_modify(|progress| progress.follower.clone_from(&follower));
+        learn(&self.knowledge, |known| known.snapshot = follower.as_ref().map(Follower::snapshot));
+        let follow_registry = async {
+            let Some(mut follower) = follower else { return };
+            while let Some(snapshot) = follower.changed().await {
+                learn(&self.knowledge, |known| known.snapshot = Some(snapshot));
+            }
+        };
+        tokio::join!(follow_registry, self.follow_table(client.clone()));
+    }
+
+    /// Repeats a call until it succeeds.
+    async fn persist<T, F: Future<Output = Result<T, Error>>>(&self, call: impl Fn() -> F) -> T {
+        loop {
+            match call().await {
+                Ok(done) => return done,
+                Err(error) => self.report(error).await,
+            }
+        }
+    }
+
+    async fn report(&self, error: Error) {
+        if !error.is_retryable() {
+            self.progress.send_modify(|progress| progress.refusal = Some(SourceError::Cell(error.clone())));
+        }
+        if error.is_retryable() || self.knowledge.borrow().table.is_some() {
+            tracing::warn!(%error, "cannot follow the cell; trying again");
+        }
+        sleep(RETRY_AFTER).await;
+    }
+
+    async fn follow_table(&self, client: Client) {
+        let (knowledge, tasks) = (Arc::clone(&self.knowledge), BTreeMap::new());
+        let mut leaders = Leaders { client: client.clone(), knowledge, is_strict: self.is_strict, tasks };
+        // The elections of a saved table are followed even if the cell has no valid one.
+        let Known { table, text, .. } = Known::clone(&self.knowledge.borrow());
+        if let Some(table) = table.or(self.wanted.fixed_table()) {
+            leaders.adopt(table, text).await;
+        }
+        let Wanted::Routes(name) = &self.wanted else {
+            self.progress.send_modify(|progress| progress.is_live = true);
+            return std::future::pending().await;
+        };
+        loop {
+            let Err(error) = self.watch_table(&client, name, &mut leaders).await;
+            self.progress.send_modify(|progress| progress.is_table_unread = true);
+            self.report(error).await;
+        }
+    }
+
+    async fn watch_table(
+        &self,
+        client: &Client,
+        name: &str,
+        leaders: &mut Leaders,
+    ) -> Result<std::convert::Infallible, Error> {
+        let path = format!("{DIRECTORY}/{name}");
+        let mut watch = client.watch(&*path).await?;
+        loop {
+            let read = match client.get(&*path).await {
+                Ok(file) => parse(file.contents).await,
+                Err(Error::NotFound { .. }) => {
+                    Err("it does not exist; create it with `bramah route apply`".to_owned())
+                }
+                Err(error) => return Err(error),
+            };
+            self.condition.is_table_invalid.store(read.is_err(), Relaxed);
+            let refusal = match read {
+                Ok((table, text)) => {
+                    tracing::info!(table = name, routes = table.routes().len(), "using a route table");
+                    leaders.adopt(table, Some(text)).await;
+                    None
+                }
+                Err(problem) => Some(SourceError::Table { name: name.to_owned(), problem }),
+            };
+            if let Some(error) = refusal.as_ref().filter(|_| self.knowledge.borrow().table.is_some()) {
+                tracing::warn!(%error, "keeping the previous routes");
+            }
+            self.progress
+                .send_modify(|it| (it.is_live, it.is_table_unread, it.refusal) = (true, false, refusal));
+            watch.next().await?;
+            while watch.next().now_or_never().transpose()?.is_some() {}
+        }
+    }
+
+    /// Keeps the age and the state file up to date.
+    async fn keep_state(&self, age: Duration) {
+        let (mut confirmed, mut touched, mut saved) =
+            ((Instant::now(), age), Instant::now(), Arc::<Known>::default());
+        loop {
+            let (progress, known) = (self.progress.borrow().clone(), Arc::clone(&self.knowledge.borrow()));
+            let session = progress.client.as_ref().and_then(Client::session);
+            let is_current = session.is_some_and(|it| it.connected && it.state == SessionState::Healthy)
+                && progress.is_live
+                && !progress.is_table_unread
+                && progress.follower.as_ref().is_none_or(|follower| follower.trouble().is_none());
+            if is_current {
+                confirmed = (Instant::now(), Duration::ZERO);
+            }
+            self.condition.stale_seconds.store((confirmed.0.elapsed() + confirmed.1).as_secs(), Relaxed);
+            let has_changed = !Arc::ptr_eq(&known, &saved);
+            let is_due =
+                is_current && known.table.is_some() && (has_changed || touched.elapsed() >= TOUCH_EVERY);
+            let began = Instant::now();
+            if let Some(path) = self.state_file.clone().filter(|_| is_due) {
+                let contents = has_changed.then(|| Arc::clone(&known));
+                let writing = spawn_blocking(move || match contents {
+                    Some(known) => Saved::of(progress.cell, &known).write(&path),
+                    None => state::touch(&path),
+                });
+                let failure = writing.await.map_err(std::io::Error::from).flatten().err();
+                self.progress.send_modify(|progress| progress.has_saved = true);
+                let was_failing = self.condition.is_state_failing.swap(failure.is_some(), Relaxed);
+                if let Some(error) = failure.as_ref().filter(|_| !was_failing) {
+                    tracing::warn!(%error, "cannot write the state folder, so a start without the cell would use old routes");
+                }
+                (saved, touched) = (if failure.is_none() { known } else { Arc::default() }, Instant::now());
+            }
+            // A large registry that changes all the time must not keep a core busy.
+            sleep(TICK.max(began.elapsed() * 10)).await;
+        }
+    }
+}
+
+async fn parse(contents: bytes::Bytes) -> Result<(Arc<Table>, Arc<str>), String> {
+    let parsing = spawn_blocking(move || {
+        from_stored(&contents).and_then(|text| Ok((Table::parse(&text)?.into(), text.into())))
+    });
+    parsing.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+}

@@ -1,0 +1,152 @@
+//! Follows the leaders of elections (guarantee F-7).
+//!
+//! A strict proxy asks the cell for the leader again and again, and trusts each answer for [`TRUST`] from when it asked. It forwards
+//! to a new leader only that long after it has heard of it. By then every strict proxy has stopped forwarding to the old one, whether
+//! it was cut off, paused or just slow. This needs no lock-delay, and only clocks that run at about the same rate.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_client::{Client, Elected, Election, Error};
+use bramah_routes::{Backend, Table, host_and_port};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::known::{Knowledge, learn};
+use crate::term::{Term, uptime};
+
+/// It outlasts a change of the cell's own leader.
+const TRUST: Duration = Duration::from_secs(2);
+/// The same, with a margin for a clock that runs faster than another proxy's.
+const HAND_OVER: Duration = Duration::from_millis(2_100);
+const CONFIRM_EVERY: Duration = Duration::from_millis(200);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How long a new table waits for the leaders of its new elections.
+const FIRST_ANSWER_LIMIT: Duration = Duration::from_secs(4);
+
+/// A task for each election of a table.
+pub(super) struct Leaders {
+    pub(super) client: Client,
+    pub(super) knowledge: Knowledge,
+    pub(super) is_strict: bool,
+    pub(super) tasks: BTreeMap<String, AbortOnDropHandle<()>>,
+}
+
+impl Leaders {
+    /// Puts a table into use, once the leaders that it needs are known.
+    pub(super) async fn adopt(&mut self, table: Arc<Table>, text: Option<Arc<str>>) {
+        let paths = table
+            .backends()
+            .filter_map(|it| if let Backend::Leader(path) = it { Some(path.clone()) } else { None });
+        let (paths, mut firsts) = (BTreeSet::from_iter(paths), Vec::new());
+        for path in &paths {
+            self.tasks.entry(path.clone()).or_insert_with(|| {
+                let (first, told) = oneshot::channel();
+                firsts.push(told);
+                let (election, knowledge) = (self.client.election(path), Arc::clone(&self.knowledge));
+                let follower = Follower { election, path: path.clone(), knowledge, first: Some(first) };
+                AbortOnDropHandle::new(tokio::spawn(follower.run(self.is_strict)))
+            });
+        }
+        let until = Instant::now() + FIRST_ANSWER_LIMIT;
+        for first in firsts {
+            let _ = timeout_at(until, first).await;
+        }
+        self.tasks.retain(|path, _| paths.contains(path));
+        learn(&self.knowledge, |known| {
+            known.terms.retain(|path, _| paths.contains(path));
+            (known.table, known.text) = (Some(table), text);
+        });
+    }
+}
+
+struct Follower {
+    election: Election,
+    path: String,
+    knowledge: Knowledge,
+    /// Dropped once there is a first result.
+    first: Option<oneshot::Sender<()>>,
+}
+
+impl Follower {
+    async fn run(mut self, is_strict: bool) {
+        let mut told = String::new();
+        loop {
+            let Err(error) = if is_strict { self.confirm().await } else { self.observe().await };
+            self.first = None;
+            if std::mem::replace(&mut told, error.to_string()) != told {
+                tracing::warn!(election = self.path, %error, "cannot find out who leads; trying again");
+            }
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    async fn observe(&mut self) -> Result<std::convert::Infallible, Error> {
+        let mut observer = self.election.observe().await?;
+        loop {
+            let term = observer.next().await?.and_then(|leader| self.term_of(&leader));
+            self.publish(term.map(Arc::new));
+            self.first = None;
+        }
+    }
+
+    async fn confirm(&mut self) -> Result<std::convert::Infallible, Error> {
+        let (mut seen, mut term): (Option<Elected>, Option<Arc<Term>>) = (None, None);
+        let (mut usable_at, mut trusted_until) = (Duration::ZERO, Duration::ZERO);
+        loop {
+            let (asked, election) = (uptime(), self.election.clone());
+            let mut asking = Box::pin(election.leader());
+            let answer = match timeout(trusted_until.saturating_sub(asked), &mut asking).await {
+                Ok(answer) => answer,
+                Err(_) => {
+                    self.publish(None);
+                    asking.await
+                }
+            };
+            let leader = answer.inspect_err(|_| self.publish(None))?;
+            if leader != seen {
+                term = leader.as_ref().and_then(|leader| self.term_of(leader)).map(Arc::new);
+                (seen, usable_at) = (leader, uptime() + HAND_OVER);
+            }
+            trusted_until = asked + TRUST;
+            term.iter().for_each(|term| term.trust_until(trusted_until));
+            let is_usable = uptime() >= usable_at;
+            self.publish(term.clone().filter(|term| is_usable && term.is_trusted()));
+            self.first.take_if(|_| is_usable || term.is_none());
+            sleep(CONFIRM_EVERY).await;
+        }
+    }
+
+    fn term_of(&self, Elected { value, sequencer, .. }: &Elected) -> Option<Term> {
+        let address = String::from_utf8_lossy(value).trim().to_owned();
+        if host_and_port(&address).is_none() {
+            tracing::warn!(
+                election = self.path,
+                value = address,
+                "the leader has announced no HOST:PORT, so it gets nothing"
+            );
+            return None;
+        }
+        Some(Term::new(address, sequencer.to_string().try_into().ok()?))
+    }
+
+    /// The same leadership keeps its connections, also if it was first known from the state folder.
+    fn publish(&self, term: Option<Arc<Term>>) {
+        let before = self.knowledge.borrow().terms.get(&self.path).cloned();
+        if before.as_deref() == term.as_deref() {
+            return;
+        }
+        match &term {
+            Some(term) => {
+                tracing::info!(election = self.path, address = term.address, "forwarding to a leader")
+            }
+            None => tracing::warn!(election = self.path, "no leader is known, so nothing is forwarded"),
+        }
+        learn(&self.knowledge, |known| {
+            known.terms.remove(&self.path);
+            known.terms.extend(term.map(|term| (self.path.clone(), term)));
+        });
+    }
+}

@@ -1,0 +1,211 @@
+//! Where a proxy gets its routes and instances from.
+
+// Each module uses only modules above it.
+mod known;
+mod wanted;
+mod state;
+mod leaders;
+mod following;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_client::ClientBuilder;
+use bramah_client::discovery::Snapshot;
+use bramah_routes::{Backend, Table};
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+use self::following::{Following, Progress};
+use self::known::{Compiler, Known};
+use self::state::Saved;
+pub use self::wanted::{SourceError, SourceOptions, Wanted};
+use crate::catalog::{Catalog, Condition};
+use crate::registry::{self, ResolvedNames};
+use crate::upstream::directory::{Listed, Upstreams};
+
+/// How long a source with a saved state waits for the cell before it starts from that.
+const CELL_FIRST: Duration = Duration::from_secs(1);
+
+/// The routes and instances for a [`Proxy`](crate::Proxy). Dropping a source of a cell ends its updates.
+#[derive(Debug)]
+pub struct Source {
+    catalogs: watch::Receiver<Arc<Catalog>>,
+    condition: Arc<Condition>,
+    has_table: bool,
+    known: watch::Receiver<Arc<Known>>,
+    progress: watch::Receiver<Progress>,
+    task: Option<AbortOnDropHandle<()>>,
+}
+
+impl Source {
+    /// Sends all requests to the instances in the latest list.
+    pub fn of_lists(mut lists: watch::Receiver<Arc<Upstreams>>) -> Source {
+        let backend = Backend::Address(String::new());
+        let table = Arc::new(Table::single(backend.clone()));
+        let catalog = move |upstreams: &Arc<Upstreams>| {
+            let listed = Arc::new(Listed { upstreams: Arc::clone(upstreams), term: None });
+            Arc::new(Catalog { table: Arc::clone(&table), lists: [(backend.clone(), listed)].into() })
+        };
+        let (sender, catalogs) = watch::channel(catalog(&lists.borrow_and_update()));
+        tokio::spawn(async move {
+            while let Ok(()) =
+                tokio::select! { changed = lists.changed() => changed, () = sender.closed() => return }
+            {
+                sender.send_replace(catalog(&lists.borrow_and_update()));
+            }
+        });
+        let (known, progress) = (watch::channel(Arc::default()).1, watch::channel(Progress::default()).1);
+        Source { catalogs, condition: Arc::default(), has_table: false, known, progress, task: None }
+    }
+
+    /// Follows a cell. This returns once the routes and instances are known, from the cell or from the state folder. Without a saved
+    /// state, it waits for the cell for as long as that takes.
+    ///
+    /// # Errors
+    ///
+    /// If nothing was saved, and the cell refuses the client or has no valid table.
+    pub async fn of_cell(
+        builder: ClientBuilder,
+        wanted: Wanted,
+        options: SourceOptions,
+    ) -> Result<Source, SourceError> {
+        let SourceOptions { state, strict, all_services } = options;
+        let state_file = state.as_ref().map(|folder| folder.join(wanted.file_name()));
+        let (file, asked) = (state_file.clone(), wanted.clone());
+        let loading =
+            tokio::task::spawn_blocking(move || file.map(|file| load(&file, &asked, strict)).transpose());
+        let unusable = |error: std::io::Error| SourceError::State {
+            path: state.unwrap_or_default(),
+            problem: error.to_string(),
+        };
+        let saved = loading.await.map_err(std::io::Error::from).flatten().map_err(unusable)?.flatten();
+        let (has_saved, saves) = (saved.is_some(), state_file.is_some());
+        let (first, cell, age) = saved.unwrap_or_default();
+        let ((knowledge, known), (compiled, catalogs)) =
+            (watch::channel(Arc::new(first)), watch::channel(Arc::default()));
+        tokio::spawn(registry::follow(
+            known.clone(),
+            Compiler::default(),
+            ResolvedNames::new(),
+            registry::look_up,
+            compiled,
+        ));
+        let (progress, told) = watch::channel(Progress::default());
+        progress.send_modify(|progress| progress.cell = cell);
+        let (condition, has_table) = (Arc::<Condition>::default(), matches!(wanted, Wanted::Routes(_)));
+        let following = Following {
+            builder,
+            wanted,
+            is_strict: strict,
+            all_services,
+            state_file,
+            knowledge: Arc::new(knowledge),
+            condition: Arc::clone(&condition),
+            progress,
+        };
+        let task = Some(AbortOnDropHandle::new(tokio::spawn(following.run(age))));
+        let mut source = Source { catalogs, condition, has_table, known, progress: told, task };
+        let answered = async {
+            source.progress.wait_for(|it| it.is_live || it.refusal.is_some()).await.ok()?.refusal.clone()
+        };
+        if has_saved {
+            if tokio::time::timeout(CELL_FIRST, answered).await.is_err() {
+                tracing::warn!(
+                    age_seconds = age.as_secs(),
+                    "the cell has not answered yet, so the proxy starts from its state folder"
+                );
+            }
+        } else if let Some(refusal) = answered.await {
+            source.close().await;
+            return Err(refusal);
+        }
+        // The task that makes the catalogs lives as long as the source.
+        let _ = source.catalogs.wait_for(|catalog| !catalog.table.routes().is_empty()).await;
+        if saves && !has_saved {
+            // A proxy that has said that it runs must be able to start again.
+            let _ = tokio::time::timeout(CELL_FIRST, source.progress.wait_for(|it| it.has_saved)).await;
+        }
+        Ok(source)
+    }
+
+    pub(crate) fn catalogs(&self) -> watch::Receiver<Arc<Catalog>> {
+        self.catalogs.clone()
+    }
+
+    pub(crate) fn condition(&self) -> Arc<Condition> {
+        Arc::clone(&self.condition)
+    }
+
+    pub(crate) fn has_table(&self) -> bool {
+        self.has_table
+    }
+
+    /// The name of the cell, or empty.
+    pub fn cell(&self) -> String {
+        self.progress.borrow().cell.clone()
+    }
+
+    /// The number of routes, if there is a table.
+    pub fn routes(&self) -> Option<usize> {
+        self.has_table.then(|| self.catalogs.borrow().table.routes().len())
+    }
+
+    /// The number of instances that are not being drained, in all backends.
+    pub fn instances(&self) -> usize {
+        let catalog = Arc::clone(&self.catalogs.borrow());
+        catalog
+            .lists
+            .values()
+            .flat_map(|listed| &listed.upstreams.instances)
+            .filter(|it| it.instance.weight > 0)
+            .count()
+    }
+
+    /// For how long the cell has not confirmed the routes and instances.
+    pub fn stale_seconds(&self) -> u64 {
+        self.condition.stale_seconds()
+    }
+
+    /// A channel with the registry, as far as the source follows it.
+    pub fn snapshots(&self) -> watch::Receiver<Arc<Snapshot>> {
+        let mut known = self.known.clone();
+        let (sender, snapshots) =
+            watch::channel(known.borrow_and_update().snapshot.clone().unwrap_or_default());
+        tokio::spawn(async move {
+            while known.changed().await.is_ok() {
+                if sender.send(known.borrow_and_update().snapshot.clone().unwrap_or_default()).is_err() {
+                    return;
+                }
+            }
+        });
+        snapshots
+    }
+
+    /// Stops following the cell, and ends the session there.
+    pub async fn close(mut self) {
+        self.task = None;
+        let client = self.progress.borrow().client.clone();
+        if let Some(client) =
+            client.filter(|client| client.session().is_some_and(|session| session.connected))
+        {
+            client.close().await;
+        }
+    }
+}
+
+/// What was saved, the name of its cell, and its age. A damaged file is only reported, because the cell has everything.
+fn load(file: &Path, wanted: &Wanted, is_strict: bool) -> std::io::Result<Option<(Known, String, Duration)>> {
+    file.parent().map(std::fs::create_dir_all).transpose()?;
+    let restore = |(saved, age): (Saved, Duration)| {
+        let parsed = || Table::parse(saved.table.as_deref().unwrap_or_default()).map(Arc::new);
+        let table = wanted.fixed_table().map_or_else(parsed, Ok).map_err(std::io::Error::other)?;
+        let cell = saved.cell.clone();
+        Ok((Known { table: Some(table), ..saved.into_known(!is_strict) }, cell, age))
+    };
+    Ok(Saved::read(file).and_then(|saved| saved.map(restore).transpose()).unwrap_or_else(|error| {
+        tracing::warn!(file = %file.display(), %error, "ignoring the saved state");
+        None
+    }))
+}

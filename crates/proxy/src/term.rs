@@ -1,0 +1,45 @@
+//! A leader's term, and until when a strict proxy may forward to it (guarantee F-7).
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use http::HeaderValue;
+use rustix::time::{ClockId, clock_gettime};
+
+/// The time since the machine started. Unlike an `Instant`, it goes on while the machine is suspended.
+pub(crate) fn uptime() -> Duration {
+    clock_gettime(ClockId::Boottime).try_into().unwrap_or(Duration::MAX)
+}
+
+/// One leadership of an election.
+#[derive(Debug)]
+pub(crate) struct Term {
+    /// The `HOST:PORT` that the leader has announced.
+    pub(crate) address: String,
+    pub(crate) sequencer: HeaderValue,
+    /// An [`uptime`] in milliseconds.
+    trusted_until: AtomicU64,
+}
+
+impl Term {
+    /// It is trusted until it is told otherwise.
+    pub(crate) fn new(address: String, sequencer: HeaderValue) -> Self {
+        Term { address, sequencer, trusted_until: AtomicU64::new(u64::MAX) }
+    }
+
+    pub(crate) fn trust_until(&self, uptime: Duration) {
+        self.trusted_until.store(uptime.as_millis() as u64, Relaxed);
+    }
+
+    /// Whoever forwards bytes asks this, because after a pause of the process the timers may come too late.
+    pub(crate) fn is_trusted(&self) -> bool {
+        let until = self.trusted_until.load(Relaxed);
+        until == u64::MAX || (uptime().as_millis() as u64) < until
+    }
+}
+
+impl PartialEq for Term {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.address, &self.sequencer) == (&other.address, &other.sequencer)
+    }
+}
