@@ -9,6 +9,7 @@ use bramah_client::tls::{CertificateFiles, TlsError, certificates, server_config
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use x509_parser::extensions::GeneralName;
+use x509_parser::objects::{oid_registry, oid2abbrev};
 
 /// The names of a certificate and its key in a subfolder, as certbot and Kubernetes write them.
 const IN_SUBFOLDERS: [(&str, &str); 2] = [("fullchain.pem", "privkey.pem"), ("tls.crt", "tls.key")];
@@ -94,8 +95,14 @@ fn names_in(der: &[u8]) -> Option<(i64, Vec<String>)> {
     Some((certificate.validity().not_after.timestamp(), names.collect()))
 }
 
-/// The subject of a client's certificate, for a header.
+/// The subject of a client's certificate, for a header. Values are escaped, so that none can imitate another attribute.
 pub(crate) fn subject_of(der: &[u8]) -> Option<http::HeaderValue> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
-    http::HeaderValue::from_bytes(certificate.subject().to_string().as_bytes()).ok()
+    let attributes = certificate.subject().iter_attributes().map(|attribute| {
+        let kind = attribute.attr_type();
+        let name = oid2abbrev(kind, oid_registry()).map_or_else(|_| kind.to_id_string(), str::to_owned);
+        let value = String::from_utf8_lossy(attribute.as_slice()).replace('\\', "\\\\").replace(',', "\\,");
+        format!("{name}={value}")
+    });
+    http::HeaderValue::from_bytes(attributes.collect::<Vec<_>>().join(", ").as_bytes()).ok()
 }

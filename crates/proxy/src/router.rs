@@ -171,11 +171,9 @@ impl Router {
         routes.active.iter().filter_map(|route| route.counts.as_ref()?.figures(&route.written.name)).collect()
     }
 
-    /// Whether any request could be answered.
+    /// Whether some route has an instance, or none needs one.
     pub(crate) fn is_useful(&self) -> bool {
-        let works = |route: &Arc<ActiveRoute>| {
-            route.targets.is_empty() || route.targets.iter().any(|(_, it)| it.choices() > 0)
-        };
-        self.routes.load().active.iter().any(works)
+        let directories = &self.routes.load().directories;
+        directories.is_empty() || directories.values().any(|directory| directory.choices() > 0)
     }
 }

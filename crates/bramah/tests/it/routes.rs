@@ -279,3 +279,33 @@ fn strict_proxies_never_feed_two_primaries() {
         assert!(writer.join().unwrap() < Some(begun), "the old primary has acknowledged a later write");
     });
 }
+
+#[test]
+fn a_crashed_canary_fails_no_request_and_a_table_that_was_hidden_is_read_again() {
+    let cell = ProcessCell::start(1);
+    register(&cell, "stable", &["--tag", "stable"]);
+    let closed = ports(1)[0].to_string();
+    cell.json(&[
+        "service",
+        "register",
+        "api",
+        "dead",
+        "--address",
+        "127.0.0.1",
+        "--port",
+        &closed,
+        "--tag",
+        "v1.2",
+    ]);
+    assert!(apply(&cell, &TABLE.replace("weight = 9", "weight = 1")).status.success());
+    let proxy = Proxy::start(&cell, &["--routes", "edge", "--admin", "127.0.0.1:0"]);
+    let ask = || get(proxy.address("listen"), "shop.example", "/api");
+    (0..20).for_each(|_| assert_has(&ask(), &[" 200 OK"]));
+
+    cell.json(&["set", "-p", "/acl/readers", "alice"]);
+    cell.json(&["acl", "set", "/routes/edge", "--read", "readers"]);
+    assert!(apply(&cell, &TABLE.replace("carts", "later")).status.success());
+    until(true, || figures(&proxy)["stale_seconds"].as_u64() > Some(0));
+    cell.json(&["set", "/acl/readers", "*"]);
+    until(true, || ask().contains("x-team: later"));
+}

@@ -70,7 +70,8 @@ pub(crate) async fn forward(
     directory.budget.earn(now);
     let mut failures: Option<FailedTries<'_>> = None;
     loop {
-        let avoid = failures.as_ref().map_or(&[][..], |failures| &failures.tried);
+        let (directory, avoid) =
+            failures.as_ref().map_or((directory, &[][..]), |it| (it.directory, &it.tried));
         let picked = again.take().map_or_else(|| directory.pick(now, plan.key, avoid), Ok);
         let (call, endpoint) = picked.map_err(|error| no_instance(&client.worker, error))?;
         in_flight.sent_to(&endpoint);
@@ -189,6 +190,8 @@ async fn try_once(
 /// The failed tries of a request.
 struct FailedTries<'a> {
     directory: &'a Directory,
+    /// The targets of the route in which all instances were tried.
+    exhausted: Vec<&'a Directory>,
     ends: Instant,
     worker: Arc<Worker>,
     retry_state: RetryState,
@@ -208,14 +211,21 @@ impl<'a> FailedTries<'a> {
         };
         let left = ends.saturating_duration_since(Instant::now());
         let retry_state = RetryState::of_call(settings, shared.clock.now() + left);
-        FailedTries { directory, ends, worker: Arc::clone(&client.worker), retry_state, tried: Vec::new() }
+        FailedTries {
+            directory,
+            exhausted: Vec::new(),
+            ends,
+            worker: Arc::clone(&client.worker),
+            retry_state,
+            tried: Vec::new(),
+        }
     }
 
     /// Ends a try that failed, and waits until the next one may begin. If there must be none, the error is what the
     /// client gets.
     async fn wait_for_next(
         &mut self,
-        plan: &Plan<'_>,
+        plan: &Plan<'a>,
         active_call: ActiveCall,
         error: SendError,
         body: Option<&SharedBody>,
@@ -232,6 +242,7 @@ impl<'a> FailedTries<'a> {
             active_call.end(if failure.blameless { Outcome::Cancelled } else { Outcome::Failure });
         }
         self.tried.push(Arc::clone(&instance));
+        self.leave_exhausted_target(plan.route);
         if failure.status == StatusCode::GATEWAY_TIMEOUT {
             self.worker.counts().timed_out.fetch_add(1, Relaxed);
         }
@@ -259,6 +270,22 @@ impl<'a> FailedTries<'a> {
         }
         self.worker.counts().retries.fetch_add(1, Relaxed);
         Ok(())
+    }
+
+    /// Goes on with another target of the route, if this one has no instance left to try.
+    fn leave_exhausted_target(&mut self, route: &'a ActiveRoute) {
+        if self.directory.has_untried(&self.tried) {
+            return;
+        }
+        let is_new = |other: &Directory| {
+            self.exhausted.iter().chain([&self.directory]).all(|it| !std::ptr::eq(*it, other))
+        };
+        let others =
+            route.targets.iter().filter(|(weight, other)| *weight > 0 && other.serves() && is_new(other));
+        if let Some((_, next)) = others.max_by_key(|(weight, _)| *weight) {
+            self.exhausted.push(std::mem::replace(&mut self.directory, next));
+            self.tried.clear();
+        }
     }
 
     fn give_up(&self, instance: &str, failure: Failure) -> ErrorResponse {

@@ -78,10 +78,13 @@ pub(super) fn set_request_headers(
 pub(super) fn set_headers(set: &[(HeaderName, HeaderValue)], headers: &mut HeaderMap) {
     for (name, value) in set {
         if value.is_empty() {
-            headers.remove(name)
+            headers.remove(name);
+        } else if name == SET_COOKIE {
+            // Each line is another cookie.
+            headers.append(name, value.clone());
         } else {
-            headers.insert(name, value.clone())
-        };
+            headers.insert(name, value.clone());
+        }
     }
 }
 

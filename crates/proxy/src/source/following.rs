@@ -1,18 +1,18 @@
 //! The task that follows a cell for a proxy. It never gives up, and what it knew last stays in use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bramah_client::discovery::Follower;
+use bramah_client::discovery::{Follower, Registry};
 use bramah_client::{Client, ClientBuilder, Error, SessionState};
-use bramah_routes::{DIRECTORY, Table, from_stored};
+use bramah_routes::{Backend, DIRECTORY, Table, from_stored};
 use futures_util::FutureExt;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::known::{Knowledge, Known, learn};
 use super::leaders::Leaders;
@@ -25,6 +25,13 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(250);
 /// How often an unchanged state file is marked as current.
 const TOUCH_EVERY: Duration = Duration::from_secs(5);
+
+/// A client gets no events for what it may not read, and none when an ACL's file changes. So the table and the registry are also
+/// read again at these intervals.
+const CHECK_TABLE_EVERY: Duration = Duration::from_secs(2);
+const READ_REGISTRY_EVERY: Duration = Duration::from_secs(30);
+/// For how many services without instances the cause is looked for.
+const MAX_EXPLAINED: usize = 100;
 
 /// How far the task has come.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +47,7 @@ pub(super) struct Progress {
     /// It has written the state file, or tried to.
     pub(super) has_saved: bool,
     is_table_unread: bool,
+    is_registry_unread: bool,
 }
 
 pub(super) struct Following {
@@ -66,22 +74,72 @@ impl Following {
                 (client.session().map(|it| it.cell).unwrap_or_default(), Some(client.clone()));
         });
         let registry = client.registry();
+        let first = self.persist(|| self.read_registry(&registry)).await;
+        tokio::join!(self.follow_registry(&registry, first), self.follow_table(client.clone()));
+    }
+
+    /// A new follower, whose snapshot is in use. `None` if the proxy needs no services.
+    async fn read_registry(&self, registry: &Registry) -> Result<Option<Follower>, Error> {
         let follower = match &self.wanted {
             Wanted::Leader(_) if !self.all_services => None,
-            Wanted::Service(chosen) if !self.all_services => {
-                Some(self.persist(|| registry.follow(&chosen.service)).await)
-            }
-            _ => Some(self.persist(|| registry.follow_all()).await),
+            Wanted::Service(chosen) if !self.all_services => Some(registry.follow(&chosen.service).await?),
+            _ => Some(registry.follow_all().await?),
         };
         self.progress.send_modify(|progress| progress.follower.clone_from(&follower));
         learn(&self.knowledge, |known| known.snapshot = follower.as_ref().map(Follower::snapshot));
-        let follow_registry = async {
-            let Some(mut follower) = follower else { return };
-            while let Some(snapshot) = follower.changed().await {
-                learn(&self.knowledge, |known| known.snapshot = Some(snapshot));
+        Ok(follower)
+    }
+
+    async fn follow_registry(&self, registry: &Registry, first: Option<Follower>) {
+        let Some(mut follower) = first else { return };
+        loop {
+            let rereading = async {
+                let _ = self.knowledge.subscribe().wait_for(|known| known.table.is_some()).await;
+                let denied = self.denied_service(registry).await;
+                if let Some(error) = &denied {
+                    tracing::warn!(%error, "a route has no instances, because the proxy may not read its service");
+                }
+                self.progress.send_modify(|progress| progress.is_registry_unread = denied.is_some());
+                sleep(READ_REGISTRY_EVERY).await;
+                loop {
+                    match self.read_registry(registry).await {
+                        Ok(follower) => return follower,
+                        Err(error) => {
+                            self.progress.send_modify(|progress| progress.is_registry_unread = true);
+                            self.report(error).await;
+                        }
+                    }
+                }
+            };
+            let following = async {
+                while let Some(snapshot) = follower.changed().await {
+                    learn(&self.knowledge, |known| known.snapshot = Some(snapshot));
+                }
+                None
+            };
+            let next = tokio::select! { next = rereading => next, ended = following => ended };
+            let Some(next) = next else { return };
+            follower = next;
+        }
+    }
+
+    /// A follower of all services leaves out those that it may not read.
+    async fn denied_service(&self, registry: &Registry) -> Option<Error> {
+        let known = Arc::clone(&self.knowledge.borrow());
+        let (table, snapshot) = (known.table.as_ref()?, known.snapshot.as_ref()?);
+        let missing: BTreeSet<&String> = table
+            .backends()
+            .filter_map(
+                |backend| if let Backend::Service { service, .. } = backend { Some(service) } else { None },
+            )
+            .filter(|service| !snapshot.services.contains_key(service.as_str()))
+            .collect();
+        for service in missing.into_iter().take(MAX_EXPLAINED) {
+            if let Err(error @ Error::PermissionDenied { .. }) = registry.lookup(service).await {
+                return Some(error);
             }
-        };
-        tokio::join!(follow_registry, self.follow_table(client.clone()));
+        }
+        None
     }
 
     /// Repeats a call until it succeeds.
@@ -132,7 +190,9 @@ impl Following {
         let path = format!("{DIRECTORY}/{name}");
         let mut watch = client.watch(&*path).await?;
         loop {
-            let read = match client.get(&*path).await {
+            let file = client.get(&*path).await;
+            let revision = file.as_ref().ok().map(|file| file.stat.modified_revision);
+            let read = match file {
                 Ok(file) => parse(file.contents).await,
                 Err(Error::NotFound { .. }) => {
                     Err("it does not exist; create it with `bramah route apply`".to_owned())
@@ -153,7 +213,13 @@ impl Following {
             }
             self.progress
                 .send_modify(|it| (it.is_live, it.is_table_unread, it.refusal) = (true, false, refusal));
-            watch.next().await?;
+            while timeout(CHECK_TABLE_EVERY, watch.next()).await.ok().transpose()?.is_none() {
+                match client.stat(&*path).await {
+                    Ok(stat) if Some(stat.modified_revision) == revision => {}
+                    Err(Error::NotFound { .. }) if revision.is_none() => {}
+                    _ => break,
+                }
+            }
             while watch.next().now_or_never().transpose()?.is_some() {}
         }
     }
@@ -167,7 +233,7 @@ impl Following {
             let session = progress.client.as_ref().and_then(Client::session);
             let is_current = session.is_some_and(|it| it.connected && it.state == SessionState::Healthy)
                 && progress.is_live
-                && !progress.is_table_unread
+                && !(progress.is_table_unread || progress.is_registry_unread)
                 && progress.follower.as_ref().is_none_or(|follower| follower.trouble().is_none());
             if is_current {
                 confirmed = (Instant::now(), Duration::ZERO);

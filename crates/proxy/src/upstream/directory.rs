@@ -70,6 +70,8 @@ pub(crate) struct Directory {
     listed: Mutex<Arc<Listed>>,
     /// Whether any instance is healthy and has a weight.
     serves: AtomicBool,
+    /// Whether all of those are ejected.
+    is_all_ejected: AtomicBool,
     panicked: AtomicBool,
     shared: Arc<Shared>,
     ejections: AtomicU64,
@@ -99,6 +101,7 @@ impl Directory {
             tokens: ArcSwap::default(),
             listed: Mutex::default(),
             serves: AtomicBool::new(false),
+            is_all_ejected: AtomicBool::new(false),
             panicked: AtomicBool::new(false),
             shared: Arc::clone(shared),
             ejections: AtomicU64::new(0),
@@ -160,8 +163,11 @@ impl Directory {
             self.ejections.fetch_add(1, Relaxed);
             tracing::warn!(backend, %instance, "an instance fails, and gets no calls for a time");
         }
-        *before = now;
         let panics = self.panics();
+        let is_all_ejected =
+            panics && self.balancer.set().members().iter().all(|member| now.contains(member.id()));
+        self.is_all_ejected.store(is_all_ejected, Relaxed);
+        *before = now;
         if !self.panicked.swap(panics, Relaxed) && panics {
             tracing::warn!(backend, "too few instances work, so failing ones get calls too");
         }
@@ -208,7 +214,7 @@ impl Directory {
     }
 
     pub(crate) fn serves(&self) -> bool {
-        self.serves.load(Relaxed)
+        self.serves.load(Relaxed) && !self.is_all_ejected.load(Relaxed)
     }
 
     /// How many instances can be picked.
