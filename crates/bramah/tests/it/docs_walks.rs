@@ -98,6 +98,7 @@ walks!(
     operating,
     permissions,
     proxy,
+    routes,
     sessions,
     tls
 );

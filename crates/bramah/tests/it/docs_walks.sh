@@ -196,6 +196,20 @@ walk_proxy() {
     done < <(block sh-1)
 }
 
+walk_routes() {
+    start_alone
+    block toml-1 >routes.toml
+    run sh-1 >answer
+    grep 'forwards /api/carts' answer
+    wait_until sh -c "curl --include --header 'Host: www.shop.example' http://10.0.0.1:8080/a | grep https://shop.example/a"
+    printf '#!/bin/sh\nexec sleep 600\n' >promote-and-wait
+    chmod +x promote-and-wait
+    # The candidate has a terminal of its own.
+    eval "$(block sh-2 | sed '1s/$/ \&/')"
+    wait_until sh -c 'bramah elect /db/primary --observe --lines 1 | grep 10.0.0.7:5432'
+    wait_until bash -c ': </dev/tcp/10.0.0.1/5432'
+}
+
 answers() {
     case $1 in
     *:5353) dig +short +time=1 -p 5353 @127.0.0.1 web.service.west.internal | grep 10.0.0.1 ;;

@@ -74,7 +74,7 @@ fn instances_are_registered_and_shown() {
         cell.run(&arguments)
     };
     assert_fails(&wrong(&["0"]), 2, &["port"]);
-    assert_fails(&wrong(&["1", "--tag", "V2"]), 2, &["V2"]);
+    assert_fails(&wrong(&["1", "--tag", "V2 "]), 2, &["V2 "]);
     assert_fails(&wrong(&["1", "--interval", "1s"]), 2, &["--check-tcp"]);
     assert_fails(&wrong(&["1", "--check-tcp", "--check-http", "/"]), 2, &["cannot be used with"]);
     assert_fails(&wrong(&["1", "--check-http", "health"]), 2, &["check.path"]);
