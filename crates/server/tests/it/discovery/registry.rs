@@ -50,7 +50,7 @@ async fn what_is_registered_is_found() {
         // The contents are for people too.
         let file = clients[2].get(registered.path()).await.unwrap();
         assert_eq!(Instance::decode(&file.contents), Ok(whole));
-        let refused = registry.register("web", "Web", here(1)).await;
+        let refused = registry.register("web", "a b", here(1)).await;
         assert!(matches!(refused, Err(Error::InvalidArgument { .. })), "{refused:?}");
         let refused = registry.put("web", "x", &here(0)).await;
         assert!(matches!(refused, Err(Error::InvalidArgument { .. })), "{refused:?}");
