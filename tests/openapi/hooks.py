@@ -96,6 +96,8 @@ def use_node(case, name):
                 case.query["key"] = name
         case "list_services" | "look_up" | "deregister":
             ask("PUT", f"services/{name}/{name}", INSTANCE)
+        case "show_route_table":
+            ask("PUT", f"files/routes/{name}?parents=true")
 
 
 def use_body(case, name):

@@ -98,7 +98,7 @@ struct Service {
     warning: usize,
     critical: usize,
     /// Instances have a check that nobody runs, so their health may be wrong.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     unchecked: bool,
 }
 
@@ -117,7 +117,7 @@ struct LookUpOptions {
 struct Instances {
     instances: Vec<Registered>,
     /// Instances have a check that nobody runs, so their health may be wrong.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     unchecked: bool,
     /// The revision after which a watch of `/services/SERVICE` can start.
     revision: u64,
@@ -129,7 +129,7 @@ pub(super) struct Registered {
     /// Whether the instance is removed when the session that registered it ends.
     ephemeral: bool,
     /// An operator has drained it, so its weight is 0.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     drained: bool,
     /// The revision at which the instance last changed.
     revision: u64,
