@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bramah_machine::internal::{RevokeSession, SetSpare, Standby, Tagged, is_revoked};
+use bramah_machine::internal::{LiftFence, RevokeSession, SetSpare, Standby, Tagged, is_revoked};
 use bramah_machine::{Outcome, SessionId, State};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -83,6 +83,14 @@ pub async fn revoke(cell: &Cell, session: SessionId, deadline: Instant) -> Resul
 /// As [`Cell::propose`].
 pub async fn make_spare(cell: &Cell, replica: ReplicaId, deadline: Instant) -> Result<Outcome, ProposeError> {
     propose_tagged(cell, &SetSpare { replica, role: Some(Standby::Spare) }, deadline).await
+}
+
+/// Lets a restored cell accept changes. The cell must have the version for that.
+///
+/// # Errors
+/// As [`Cell::propose`].
+pub async fn lift_fence(cell: &Cell, deadline: Instant) -> Result<Outcome, ProposeError> {
+    propose_tagged(cell, &LiftFence, deadline).await
 }
 
 async fn propose_tagged(

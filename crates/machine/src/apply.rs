@@ -138,7 +138,8 @@ impl State {
             | Op::RevokeSession(_)
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
-            | Op::SetSpare(_) => false,
+            | Op::SetSpare(_)
+            | Op::LiftFence => false,
         };
         batch.requests.iter().any(is_long)
             || self.keyspace.may_take_long(keyspace_calls(&batch.requests), batch.time_ms.max(self.time_ms))
@@ -325,7 +326,11 @@ impl State {
             Op::Plain(_) | Op::WriteMap(_) => Ok(()),
             Op::Mirror(_) | Op::MalformedMirror | Op::SetCapacity(_) | Op::NameHistory { .. } => Ok(()),
             // They are as old as tagged commands.
-            Op::RevokeSession(_) | Op::RecordLapses(_) | Op::BeginTimeline(_) | Op::SetSpare(_) => Ok(()),
+            Op::RevokeSession(_)
+            | Op::RecordLapses(_)
+            | Op::BeginTimeline(_)
+            | Op::SetSpare(_)
+            | Op::LiftFence => Ok(()),
         }
     }
 
@@ -346,6 +351,10 @@ impl State {
             Op::RecordLapses(record) => record.apply(self),
             Op::SetSpare(set) => {
                 set.apply(self);
+                Reply::DONE
+            }
+            Op::LiftFence => {
+                self.lift_fence();
                 Reply::DONE
             }
             Op::BeginTimeline(begin) => {

@@ -374,7 +374,13 @@ pub fn decode_touching(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
         let Decoded { request, tagged, .. } = Decoded::new(framed, index)?;
         match tagged.as_deref() {
             None => touching.push(request),
-            Some(Op::RevokeSession(_) | Op::RecordLapses(_) | Op::BeginTimeline(_) | Op::SetSpare(_)) => {}
+            Some(
+                Op::RevokeSession(_)
+                | Op::RecordLapses(_)
+                | Op::BeginTimeline(_)
+                | Op::SetSpare(_)
+                | Op::LiftFence,
+            ) => {}
             Some(_) => return Err(BatchError::BadRequest { index, why: "caches do not know it".to_owned() }),
         }
     }

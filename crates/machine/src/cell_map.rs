@@ -14,8 +14,11 @@ const MAX_ADDRESSES: usize = 16;
 const MAX_MOUNTS: usize = 256;
 const MAX_CELLS_PER_MOUNT: usize = 32;
 const MAX_MOUNT_PATH_BYTES: usize = 1024;
-/// Replicas read these from their own state.
-const UNMOUNTABLE: [&str; 3] = ["", "acl", "services"];
+
+/// Whether a path is in `/acl` or `/services`. Replicas read these from their own state, so no other cell can take them over.
+pub(crate) fn is_always_own(path: &Path) -> bool {
+    matches!(path.as_str().split('/').nth(1), Some("acl" | "services"))
+}
 
 /// What a cell knows of other cells.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -149,6 +152,14 @@ impl CellMap {
         self.mounts.iter().filter(|mount| mount.state != MountState::Removed)
     }
 
+    /// A mount in which the map of another cell gives this cell a part, although this map lacks it.
+    #[doc(hidden)]
+    pub fn unknown_mount_in<'a>(&self, other: &'a CellMap) -> Option<&'a Mount> {
+        let mut shared =
+            other.live_mounts().filter(|it| it.home == self.name || it.cells.contains(&self.name));
+        shared.find(|mount| !self.live_mounts().any(|own| own.is(mount)))
+    }
+
     /// The mount that decides who owns a path.
     pub fn mount_at(&self, path: &Path) -> Option<&Mount> {
         let around = self.mounts.iter().filter(|mount| mount.contains(path));
@@ -167,7 +178,12 @@ impl CellMap {
         self.cells.iter().map(line).chain(self.mounts.iter().map(Mount::line)).collect()
     }
 
-    pub(crate) fn parse(text: &[u8]) -> Result<CellMap, Refusal> {
+    /// Reads the text of a map.
+    ///
+    /// # Errors
+    /// If it is malformed, or breaks a rule for mounts.
+    #[doc(hidden)]
+    pub fn parse(text: &[u8]) -> Result<CellMap, Refusal> {
         let text = str::from_utf8(text).map_err(|_| Refusal::invalid("the map of a cell must be UTF-8"))?;
         let mut map = CellMap::default();
         for line in text.lines() {
@@ -221,7 +237,7 @@ impl CellMap {
                 "a cell can have {MAX_MOUNTS} mounts, including removed ones, with paths of {MAX_MOUNT_PATH_BYTES} bytes"
             ));
         }
-        if path.as_str().split('/').nth(1).is_some_and(|top| UNMOUNTABLE.contains(&top)) {
+        if path.is_root() || is_always_own(path) {
             return Err(format!("{path} cannot be mounted: each cell needs its own /, /acl and /services"));
         }
         let conflicts = |other: &&Mount| {

@@ -119,7 +119,8 @@ impl State {
             | Op::RevokeSession(_)
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
-            | Op::SetSpare(_) => Ok(()),
+            | Op::SetSpare(_)
+            | Op::LiftFence => Ok(()),
         }
     }
 

@@ -79,7 +79,8 @@ impl Request {
             | Op::RevokeSession(_)
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
-            | Op::SetSpare(_) => identity,
+            | Op::SetSpare(_)
+            | Op::LiftFence => identity,
             // No answer is kept, because the position of the mirror reveals a duplicate.
             Op::Mirror(_) | Op::MalformedMirror => match identity {
                 Identity::Known { principal, .. } => Identity::Known { principal, key: None },

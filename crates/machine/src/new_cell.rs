@@ -164,6 +164,34 @@ mod tests {
         }
     }
 
+    /// Guarantee M-3.
+    #[test]
+    fn a_successor_of_a_cell_that_knew_others_is_fenced() {
+        let restored = |name: &str, lock_delay_ms| {
+            let mut cell = Cell::newest();
+            let text = "self east 0\ncell west 9 w:1\n".into();
+            crate::map_change::WriteMap { text, if_generation: Some(0) }
+                .apply(&mut cell.state, &mut vec![])
+                .unwrap();
+            cell.state.delay_all_locks(lock_delay_ms, NOW_MS);
+            cell.state.fence_as(name);
+            cell.state.begin_history(7, NOW_MS).unwrap();
+            let mut bytes = Vec::new();
+            cell.state.write_snapshot(&mut bytes).unwrap();
+            cell.state = State::read_snapshot(&mut &bytes[..]).unwrap();
+            cell
+        };
+        assert!(!restored("trial", None).state.is_fenced() && !restored("east", Some(0)).state.is_fenced());
+        let mut cell = restored("east", None);
+        cell.moment.time_ms += 3_600_000;
+        let session = cell.open_session();
+        assert!(cell.refused(set("/f", "x")).to_string().contains("bramah cell resume"));
+        cell.by(session, open_node("/lock", Some(file()))).unwrap_err();
+        cell.run(create_directory("/services")).unwrap();
+        cell.state.lift_fence();
+        cell.run(set("/f", "x")).unwrap();
+    }
+
     /// Sessions end with all that is theirs, and a lock whose holder had asked for a delay stays blocked for it.
     #[test]
     fn sessions_end_and_locks_are_delayed() {

@@ -30,4 +30,5 @@ pub(crate) enum Op<C = Command> {
     RecordLapses(RecordLapses),
     BeginTimeline(BeginTimeline),
     SetSpare(SetSpare),
+    LiftFence,
 }

@@ -2,11 +2,15 @@
 //!
 //! Commands are checked when they are applied, so neither a client with an old map nor a lagging replica gets past.
 
-use crate::cell_map::{Extent, Mount, MountState};
+use crate::cell_map::{Extent, Mount, MountState, is_always_own};
 use crate::failure::Failure;
 use crate::op::Op;
 use crate::planted::{self, Bug};
 use crate::{Command, Guard, Kind, OnHandle, Path, Refusal, SessionId, State, Txn, TxnOperation, Verb};
+
+/// Why a cell with a [fence](State::is_fenced) refuses a change.
+pub const FENCED: &str = "this cell was restored, and is read-only until it knows that no other cell has taken over its data; if this \
+                          lasts, run `bramah cell resume`";
 
 /// What a command does with a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +77,7 @@ impl State {
 
     /// Whether the cell may change all of its tree.
     fn owns_everything(&self) -> bool {
-        self.cell_map.mounts.is_empty() && self.mirrors.is_empty()
+        self.cell_map.mounts.is_empty() && self.mirrors.is_empty() && !self.is_fenced()
     }
 
     /// Refuses a command that uses a path which is not this cell's. All paths of a transaction count.
@@ -89,7 +93,8 @@ impl State {
             | Op::RevokeSession(_)
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
-            | Op::SetSpare(_) => Ok(()),
+            | Op::SetSpare(_)
+            | Op::LiftFence => Ok(()),
         }
     }
 
@@ -152,6 +157,13 @@ impl State {
         uses(txn).try_for_each(|(path, usage)| self.check_use(path, usage))
     }
 
+    /// A mount has its own rules.
+    fn is_behind_fence(&self, path: &Path) -> bool {
+        self.is_fenced()
+            && !is_always_own(path)
+            && !self.cell_map.live_mounts().any(|mount| mount.contains(path))
+    }
+
     fn check_use(&self, path: &Path, usage: Use) -> Result<(), Refusal> {
         match usage {
             Use::Read => {}
@@ -160,6 +172,9 @@ impl State {
                 path.parent().map_or(Ok(()), |parent| self.mirrors.check_writable(&parent, false))?
             }
             _ => self.mirrors.check_writable(path, usage == Use::Delete)?,
+        }
+        if usage != Use::Read && self.is_behind_fence(path) {
+            return Err(wrong_cell(FENCED.to_owned()));
         }
         if planted::is(Bug::ForeignPathAccepted) {
             return Ok(());

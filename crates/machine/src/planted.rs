@@ -145,6 +145,8 @@ pub enum Bug {
     PromotionGrantsLocks,
     /// The mirrors of a restored cell go on.
     RestoreResumesMirrors,
+    /// A restored cell accepts changes before it has asked the other cells.
+    RestoreUnfenced,
     /// A replica opens sessions for the clients of another cell.
     CellNameIgnored,
     /// A replica tells its clients no history.
@@ -154,7 +156,7 @@ pub enum Bug {
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 72] = [
+pub const ALL: [(Bug, &str); 73] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
@@ -224,6 +226,7 @@ pub const ALL: [(Bug, &str); 72] = [
     (Bug::PromotionKeepsNumbers, "promotion-keeps-numbers"),
     (Bug::PromotionGrantsLocks, "promotion-grants-locks"),
     (Bug::RestoreResumesMirrors, "restore-resumes-mirrors"),
+    (Bug::RestoreUnfenced, "restore-unfenced"),
     (Bug::CellNameIgnored, "cell-name-ignored"),
     (Bug::HistoryNotReported, "history-not-reported"),
     (Bug::RollbackUnnoticed, "rollback-unnoticed"),

@@ -117,7 +117,8 @@ fn without_secret(encoded: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
         | Op::RevokeSession(_)
         | Op::RecordLapses(_)
         | Op::BeginTimeline(_)
-        | Op::SetSpare(_) => return Ok(None),
+        | Op::SetSpare(_)
+        | Op::LiftFence => return Ok(None),
     };
     Request { identity, command }.encode_with(&conditions.unwrap_or_default()).map(Some)
 }

@@ -9,10 +9,12 @@ mod keyspace;
 mod lock_delays;
 mod locks;
 mod removal;
+mod fence;
 
 use std::ops::Bound;
 use std::sync::Arc;
 
+pub use self::fence::LiftFence;
 pub use self::standby::Standby;
 use crate::acl::Principal;
 use crate::cell_map::CellMap;
@@ -22,13 +24,14 @@ use crate::keys::Keys;
 use crate::keyspace::{COMPARES_PER_ENTRY, Keyspace};
 use crate::lock::Locks;
 use crate::mirror_table::Mirrors;
+use crate::node::NewNode;
 use crate::session::Sessions;
 use crate::timeline::Timelines;
 use crate::tree::Tree;
 use crate::version::LAPSE_VERSION;
 use crate::{
-    Change, DirectoryEntry, Event, FileContents, HISTORY_VERSION, History, Node, OLDEST_VERSION, Path, Quota,
-    Refusal, Session, SessionId, Stat, Usage,
+    Change, DirectoryEntry, Event, FileContents, HISTORY_VERSION, History, Kind, Node, OLDEST_VERSION, Path,
+    Quota, Refusal, Session, SessionId, Stat, Usage,
 };
 
 /// How many nodes and handles the commands of one entry may go through before larger commands are refused, because all
@@ -268,5 +271,11 @@ impl State {
         limit: usize,
     ) -> Result<(Vec<DirectoryEntry>, bool), Refusal> {
         self.tree.directory(path, after, limit)
+    }
+
+    /// Creates or replaces an [internal](Path::is_internal) file.
+    pub(crate) fn write_internal(&mut self, path: Path, contents: bytes::Bytes) {
+        let node = Node::new(Kind::File(contents.into()), 1, 0, NewNode::default());
+        self.tree.nodes.insert(path, Arc::new(node));
     }
 }

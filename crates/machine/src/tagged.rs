@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::Identity;
 use crate::command::{RecordLapses, RevokeSession, SetSpare};
 use crate::op::Op;
+use crate::state::LiftFence;
 use crate::timeline::BeginTimeline;
 
 /// From this cell version on, a request may have a tagged command.
@@ -44,6 +45,10 @@ impl Tagged for SetSpare {
     const TAG: u32 = 4;
 }
 
+impl Tagged for LiftFence {
+    const TAG: u32 = 5;
+}
+
 type Decoder = fn(&[u8]) -> Result<Op, String>;
 
 /// The commands that this binary knows. Each row is `(T::TAG, |bytes| arguments(bytes).map(Op::…))`.
@@ -52,6 +57,7 @@ const COMMANDS: &[(u32, Decoder)] = &[
     (RecordLapses::TAG, |bytes| arguments(bytes).map(Op::RecordLapses)),
     (BeginTimeline::TAG, |bytes| arguments(bytes).map(Op::BeginTimeline)),
     (SetSpare::TAG, |bytes| arguments(bytes).map(Op::SetSpare)),
+    (LiftFence::TAG, |bytes| arguments(bytes).map(|LiftFence| Op::LiftFence)),
     #[cfg(test)]
     (tests::Probe::TAG, |bytes| arguments(bytes).map(|tests::Probe(bytes)| Op::SetCapacity(bytes))),
 ];

@@ -19,8 +19,15 @@ pub enum CellCommand {
     /// Show the cells that this cell knows
     #[command(visible_alias = "ls")]
     List,
-    /// After a restore: reopen the mounts of this cell, and resume its mirrors; safe to repeat
-    Resume(super::mirrors::Consent),
+    /// After a restore: make this cell writable, reopen its mounts, and resume its mirrors; safe to repeat
+    Resume {
+        /// Whether it may discard what only a paused mirror has.
+        #[command(flatten)]
+        consent: super::mirrors::Consent,
+        /// Go on without the cells that cannot be asked. Data that they have taken over becomes writable here too
+        #[arg(long)]
+        force: bool,
+    },
     /// Remove a cell from the list
     #[command(visible_alias = "rm")]
     Remove {

@@ -29,7 +29,7 @@ pub async fn cell(shared: &Shared, command: CellCommand) -> Result<(), Failure> 
             Ok((added(name, &before, &client.cell_map().await?), json!({ "added": name })))
         }
         CellCommand::List => Ok(list_cells(&client.cell_map().await?)),
-        CellCommand::Resume(consent) => resume(client, consent).await,
+        CellCommand::Resume { consent, force } => resume(client, consent, force).await,
         CellCommand::Remove { name } => {
             let name = input::bare(&name);
             client.remove_cell(name).await?;
@@ -39,7 +39,7 @@ pub async fn cell(shared: &Shared, command: CellCommand) -> Result<(), Failure> 
     .await
 }
 
-async fn resume(client: &Client, consent: Consent) -> Result<(String, Value), Failure> {
+async fn resume(client: &Client, consent: Consent, force: bool) -> Result<(String, Value), Failure> {
     let (mut paused, mut mirrors, mut lines) = (client.mirrors().await?, Vec::new(), Vec::new());
     paused.retain(|mirror| mirror.restored);
     for mirror in &paused {
@@ -48,9 +48,23 @@ async fn resume(client: &Client, consent: Consent) -> Result<(String, Value), Fa
             mirrors.push(preview);
         }
     }
-    let (undone, redone) = redo_switches(client, consent.dry_run).await?;
-    lines.extend(redone);
+    let (is_fenced, (undone, silent)) = (client.is_fenced().await?, client.undone_switches().await?);
+    for (cell, error) in silent {
+        let why = format!("cannot ask {cell} whether it has taken over data of this cell: {error}");
+        if is_fenced && !force {
+            return Err(Failure::refused(format!(
+                "{why}; this cell stays read-only. Repeat the command when {cell} answers, or add --force if no client can use it"
+            )));
+        }
+        eprintln!("warning: {why}; repeat the command when it answers");
+    }
+    lines.extend(redo_switches(client, &undone, consent.dry_run).await?);
     let opened = if consent.dry_run { Vec::new() } else { client.reopen_mounts().await? };
+    if is_fenced && !consent.dry_run {
+        client.lift_fence().await?;
+    }
+    let accepts = if consent.dry_run { "would accept changes" } else { "accepts changes now" };
+    lines.extend(is_fenced.then(|| format!("this cell {accepts}")));
     lines.extend(opened.iter().map(|mount| format!("reopened the mount {}", mount.path)));
     let mut closed = client.cell_map().await?.mounts;
     closed.retain(|mount| mount.state == MountState::Closed);
@@ -73,15 +87,13 @@ async fn resume(client: &Client, consent: Consent) -> Result<(String, Value), Fa
     Ok((text, json!({ "opened": opened, "closed": closed, "mirrors": mirrors, "undone_switches": undone })))
 }
 
-/// Makes data read-only that another cell had taken over, and returns it with a line about each. Only the operator knows which side
+/// Makes data read-only that another cell had taken over, and returns a line about each. Only the operator knows which side
 /// is right, so nothing is discarded.
-async fn redo_switches(client: &Client, dry_run: bool) -> Result<(Vec<UndoneSwitch>, Vec<String>), Failure> {
-    let (undone, silent) = client.undone_switches().await?;
-    for (cell, error) in silent {
-        eprintln!(
-            "warning: cannot ask {cell} whether it has taken over data of this cell, so repeat this later: {error}"
-        );
-    }
+async fn redo_switches(
+    client: &Client,
+    undone: &[UndoneSwitch],
+    dry_run: bool,
+) -> Result<Vec<String>, Failure> {
     for switch in undone.iter().filter(|_| !dry_run) {
         client.redo_switch(switch).await?;
     }
@@ -91,8 +103,7 @@ async fn redo_switches(client: &Client, dry_run: bool) -> Result<(Vec<UndoneSwit
             "{target} was switched to {cell}, and {becomes} read-only here; `bramah mirror list` says how to go on"
         )
     };
-    let lines = undone.iter().map(line).collect();
-    Ok((undone, lines))
+    Ok(undone.iter().map(line).collect())
 }
 
 /// Runs `bramah mount`.
@@ -177,12 +188,11 @@ pub(super) async fn live_mounts(shared: &Shared, leader: Option<&str>) -> Option
     let undone = async { if cells.is_empty() { None } else { patient.undone_switches().await.ok() } };
     let (problems, undone) =
         tokio::join!(join_all(mounts.iter().map(|mount| problem_of(&patient, mount))), undone);
-    let writable_twice =
-        undone.unwrap_or_default().0.into_iter().map(|UndoneSwitch { target, cell, .. }| {
-            let what = format!("{target} was switched to the cell {cell}, but is writable here too");
-            Problem::new(Severity::Degraded, what, "run `bramah cell resume` in this cell")
-        });
-    Some((mounts, problems.into_iter().flatten().chain(writable_twice).collect()))
+    let forgotten = undone.unwrap_or_default().0.into_iter().map(|UndoneSwitch { target, cell, .. }| {
+        let what = format!("{target} was switched to the cell {cell}, but is no mirror here");
+        Problem::new(Severity::Degraded, what, "run `bramah cell resume` in this cell")
+    });
+    Some((mounts, problems.into_iter().flatten().chain(forgotten).collect()))
 }
 
 /// A listing needs all cells of a mount.

@@ -1,6 +1,6 @@
 //! `bramah cell` and `bramah mount`, and other commands across a mount.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::support::{
@@ -176,8 +176,9 @@ fn a_switch_that_a_restore_has_undone_is_learned_from_the_other_cell() {
     home.json(&["set", "/x/f", "later"]);
 
     replica = restore(replica, &as_source);
-    let complains = || stdout(&in_west(&["status"])).contains("is writable here too");
+    let complains = || stdout(&in_west(&["status"])).contains("but is no mirror here");
     assert!(look_until(complains, |does| *does));
+    assert!(!in_west(&["set", "/x/f", "split", "--timeout", "1s"]).status.success());
     assert_eq!(json(&in_west(&["cell", "resume", "--dry-run"]))["undone_switches"][0]["cell"], "test");
     json(&in_west(&["cell", "resume"]));
     assert_fails(&in_west(&["set", "/x/f", "split"]), 1, &["read-only mirror"]);
@@ -197,6 +198,45 @@ fn a_switch_that_a_restore_has_undone_is_learned_from_the_other_cell() {
     assert_eq!(json(&in_west(&["cell", "resume"]))["undone_switches"], serde_json::json!([]));
     until_success(|| home.run(&["mirror", "resync", "/x"]));
     json(&in_west(&["set", "/x/f", "last"]));
+}
+
+/// Guarantee M-3.
+#[test]
+fn a_restored_cell_grants_nothing_until_it_knows_what_is_its_own() {
+    let home = ProcessCell::start(1);
+    let (west, mut replica) = start_west(&home);
+    let in_west =
+        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    let file = home.folder.path().join("backup");
+    json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
+    json(&in_west(&["snapshot", "save", file.to_str().unwrap()]));
+    let restore = |old: Replica, folder: &Path| {
+        drop(old);
+        let mut server = west.server(1, folder);
+        Replica::spawn(server.arg("--restore-from").arg(&file).args(["--restore-lock-delay", "1s"]))
+    };
+    let is_fenced = || stdout(&in_west(&["status"])).contains("this cell was restored, and is read-only");
+
+    // The other cell has taken over nothing, so no operator is needed.
+    replica = restore(replica, &file.with_extension("1"));
+    until_success(|| in_west(&["set", "/own", "x"]));
+
+    until_success(|| in_west(&["cell", "resume"]));
+    json(&in_west(&["mount", "add", "/jobs", "test"]));
+    replica = restore(replica, &file.with_extension("2"));
+    assert!(look_until(is_fenced, |is| *is));
+    assert!(!in_west(&["lock", "-p", "/jobs/leader", "--timeout", "3s", "--", "true"]).status.success());
+    json(&in_west(&["token", "revoke", &"1".repeat(32)]));
+    until_success(|| in_west(&["cell", "resume"]));
+    json(&in_west(&["set", "/jobs/leader", "x"]));
+    home.json(&["get", "/jobs/leader"]);
+
+    drop(home.replicas);
+    let _replica = restore(replica, &file.with_extension("3"));
+    assert!(look_until(is_fenced, |is| *is));
+    assert_fails(&in_west(&["cell", "resume", "--timeout", "2s"]), 1, &["cannot ask test", "--force"]);
+    json(&in_west(&["cell", "resume", "--force", "--timeout", "2s"]));
+    json(&in_west(&["set", "/own", "x"]));
 }
 
 /// Guarantee I-5: version 5 would promote without delaying locks.

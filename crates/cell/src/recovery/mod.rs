@@ -216,7 +216,8 @@ impl Survivor {
         if let Some(log) = log {
             log.close().await;
         }
-        let state = blocking(move || begin_history(applied.state, lock_delay)).await?;
+        let name = owner.cell.clone();
+        let state = blocking(move || begin_history(applied.state, &name, lock_delay)).await?;
         let member = members.into_iter().find(|(id, ..)| *id == owner.replica);
         let (Some((_, member, _)), Some(after)) = (member, applied.last) else {
             return Err(RecoveryError::Empty { replica: owner.replica });
@@ -282,9 +283,10 @@ pub async fn has_data(path: &Path) -> Result<bool, RecoveryError> {
 }
 
 /// Blocks.
-fn begin_history(mut state: State, lock_delay: Option<Duration>) -> Result<State, RecoveryError> {
+fn begin_history(mut state: State, name: &str, lock_delay: Option<Duration>) -> Result<State, RecoveryError> {
     let now_ms = WallClock::system().now_ms();
     state.delay_all_locks(lock_delay.map(|delay| delay.as_millis().try_into().unwrap_or(u64::MAX)), now_ms);
+    state.fence_as(name);
     state.begin_history(rand::random_range(1..=u64::MAX), now_ms)?;
     Ok(state)
 }

@@ -76,10 +76,10 @@ async fn fill(
 ) -> Result<(Owner, State), RecoveryError> {
     let Restored { cell, replica, member } = into;
     let (header, state) = backup.into_parts();
-    let path = path.to_owned();
+    let (path, name) = (path.to_owned(), cell.clone());
     let prepare = move || {
         let folder = EmptyFolder::open(Arc::new(RealDisk), &path)?;
-        let state = begin_history(state, lock_delay)?;
+        let state = begin_history(state, &name, lock_delay)?;
         Ok((folder.prepare()?, folder, state))
     };
     let (prepared, folder, state) = blocking(prepare).await?;

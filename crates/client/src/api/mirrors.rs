@@ -257,11 +257,11 @@ impl Client {
     /// # Errors
     /// If no replica answers before the deadline.
     pub async fn mirrors(&self) -> Result<Vec<MirrorStatus>, Error> {
-        Ok(self.list_mirrors().await?.mirrors.into_iter().map(MirrorStatus::from_wire).collect())
+        Ok(self.list_mirrors("").await?.mirrors.into_iter().map(MirrorStatus::from_wire).collect())
     }
 
-    pub(super) async fn list_mirrors(&self) -> Result<wire::MirrorList, Error> {
-        let request = |deadline_ms| ListRequest { deadline_ms };
+    pub(super) async fn list_mirrors(&self, other_cell: &str) -> Result<wire::MirrorList, Error> {
+        let request = |deadline_ms| ListRequest { deadline_ms, other_cell: other_cell.to_owned() };
         self.ask_mirrors(Repeat::Read, request, |mut to, request| async move { to.list(request).await }).await
     }
 
@@ -384,7 +384,9 @@ impl Client {
     pub(super) async fn send_change(&self, request: ChangeRequest) -> Result<ChangeReply, Error> {
         let repeat = match request.verb() {
             Verb::PreviewPromotion | Verb::Compare | Verb::Identify => Repeat::Read,
-            Verb::Add | Verb::HandOver | Verb::Confirm | Verb::Pause | Verb::Resume => Repeat::Always,
+            Verb::Add | Verb::HandOver | Verb::Confirm | Verb::Pause | Verb::Resume | Verb::LiftFence => {
+                Repeat::Always
+            }
             Verb::Unspecified
             | Verb::Remove
             | Verb::Promote

@@ -1,7 +1,7 @@
 //! Finds data that a restore has made writable again, although a switch gave it to another cell (guarantee I-5).
 
-use bramah_wire::mirrors::EndedMirror;
 use bramah_wire::mirrors::change_request::Verb;
+use bramah_wire::mirrors::{ChangeRequest, EndedMirror, MirrorList};
 use futures_util::future::join_all;
 use serde::Serialize;
 
@@ -29,10 +29,15 @@ impl Client {
     /// If this cell does not answer.
     pub async fn undone_switches(&self) -> Result<(Vec<UndoneSwitch>, Vec<(String, Error)>), Error> {
         let map = self.cell_map().await?;
-        let ask = async |cell: &str| self.client_of(cell).await?.list_mirrors().await;
+        let ask = async |cell: &str| match self.client_of(cell).await?.list_mirrors(&map.name).await? {
+            MirrorList { has_taken_over: true, ended: None, .. } => Err(Error::PermissionDenied {
+                message: "only its administrators may see what it has taken over".into(),
+            }),
+            list => Ok(list),
+        };
         let answers = join_all(map.cells.iter().map(|cell| ask(&cell.name))).await;
         // Last, so that it has every switch that the others know of.
-        let own = self.list_mirrors().await?;
+        let own = self.list_mirrors("").await?;
         let (mut undone, mut silent) = (Vec::new(), Vec::new());
         let Some(own_ended) = own.ended else { return Ok((undone, silent)) };
         let mirrors = own.mirrors.into_iter().map(|mirror| (mirror.target, u64::MAX));
@@ -58,6 +63,22 @@ impl Client {
             }
         }
         Ok((undone, silent))
+    }
+
+    /// Whether this cell was restored, and is read-only because it does not know yet what other cells have taken over.
+    ///
+    /// # Errors
+    /// If this cell does not answer.
+    pub async fn is_fenced(&self) -> Result<bool, Error> {
+        Ok(self.list_mirrors("").await?.fenced)
+    }
+
+    /// Lets such a cell accept changes. First [redo its switches](Client::redo_switch) and [reopen its mounts](Client::reopen_mounts).
+    ///
+    /// # Errors
+    /// [`Error::PermissionDenied`] unless the client may change the ACL of `/`.
+    pub async fn lift_fence(&self) -> Result<(), Error> {
+        self.send_change(ChangeRequest { verb: Verb::LiftFence.into(), ..Default::default() }).await.map(drop)
     }
 
     /// Makes the data read-only again. It stays as it is, in a paused mirror. If there is no data, the mirror

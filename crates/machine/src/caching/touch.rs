@@ -105,7 +105,8 @@ impl<'a> Collector<'a> {
             | Op::RevokeSession(_)
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
-            | Op::SetSpare(_) => {}
+            | Op::SetSpare(_)
+            | Op::LiftFence => {}
         }
     }
 

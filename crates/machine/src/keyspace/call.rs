@@ -127,6 +127,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) acls_allow: bool,
     pub(crate) version: u32,
     pub(crate) mirrors: &'a Mirrors,
+    pub(crate) is_fenced: bool,
     pub(crate) now_ms: u64,
     /// The revision of a keyspace that was not written to in this history.
     pub(crate) first_revision: i64,
@@ -134,6 +135,15 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) quota_bytes: u64,
     /// How many more keys the comparisons and deletions of this entry may cover.
     pub(crate) work_left: &'a mut usize,
+}
+
+fn writes_keys(operation: &Operation) -> bool {
+    let writes = |step: &Step| matches!(step, Step::Put(_) | Step::Delete(_));
+    match operation {
+        Operation::Step(step) => writes(step),
+        Operation::Txn(txn) => txn.steps().any(writes),
+        _ => false,
+    }
 }
 
 impl Keyspace {
@@ -222,6 +232,8 @@ impl Keyspace {
             Operation::SetTokenKey(_) | Operation::Upkeep { .. } => Ok(()),
             _ if around.is_revoked => Err(Error::InvalidToken),
             _ if self.changes_mirror(operation, around) => Err(Error::PermissionDenied),
+            // The released errors have no better way to say "not now".
+            _ if around.is_fenced && writes_keys(operation) => Err(Error::TooManyRequests),
             Operation::Import(..) => caller()?.permit_administration(),
             _ if self.is_importing() => Err(Error::Importing),
             Operation::Auth(_) | Operation::Alarm(..) => caller()?.permit_administration(),

@@ -6,6 +6,7 @@ use super::item::{Difference, Item, malformed, range_of};
 use super::source::Summary;
 use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
 use crate::acl::ACL_DIRECTORY;
+use crate::cell_map::is_always_own;
 use crate::failure::Failure;
 use crate::handle::Place;
 use crate::keyspace::{Effects, KeyRange};
@@ -223,6 +224,11 @@ impl State {
             self.check_protected(&mirror.target)?;
         }
         match (&mirror.source, &mirror.target) {
+            (Scope::Tree(_), Scope::Tree(top)) if is_always_own(top) => {
+                return Err(Refusal::invalid(format!(
+                    "{top} cannot be switched, because each cell keeps its own registry; use `bramah mirror promote`"
+                )));
+            }
             (Scope::Tree(_), Scope::Tree(top)) => {
                 self.check_place(top)?;
                 self.evict_holders(top, events);

@@ -43,13 +43,21 @@ pub(super) enum End {
 impl State {
     /// The last mirror of each target and source cell, unless there is one now, if the principal administers the cell.
     pub fn ended_mirrors(&self, principal: &Principal) -> Option<Vec<EndedMirror>> {
+        self.administers(principal).then(|| self.current_ends().collect())
+    }
+
+    /// Whether a switch has given this cell data of the cell with this name.
+    pub fn has_taken_over_from(&self, cell: &str) -> bool {
+        self.current_ends().any(|ended| ended.is_switched && ended.cell == cell)
+    }
+
+    fn current_ends(&self) -> impl Iterator<Item = EndedMirror> {
         let is_current = |ended: &EndedMirror| {
             let is_deleted = matches!(&ended.target, Scope::Tree(top) if self.node(top).is_none());
             !(ended.is_switched && is_deleted)
                 && self.mirrors().all(|it| it.cell != ended.cell || !it.target.overlaps(&ended.target))
         };
-        let all = self.ended_records().map(|(_, ended)| ended);
-        self.administers(principal).then(|| all.filter(is_current).collect())
+        self.ended_records().map(|(_, ended)| ended).filter(is_current)
     }
 
     fn ended_records(&self) -> impl Iterator<Item = (&Path, EndedMirror)> {

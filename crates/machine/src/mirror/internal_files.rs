@@ -8,9 +8,8 @@ use bytes::Bytes;
 
 use super::item::append;
 use crate::mirror_table::Mirror;
-use crate::node::NewNode;
 use crate::version::LAPSE_VERSION;
-use crate::{Kind, Node, Path, State};
+use crate::{Path, State};
 
 const RECORDS: &str = "/ls/mirrors/";
 
@@ -39,11 +38,6 @@ impl State {
             self.mirrors.0.insert(mirror.id, Arc::new(mirror));
         }
         Ok(())
-    }
-
-    pub(super) fn write_internal(&mut self, path: Path, contents: Bytes) {
-        let node = Node::new(Kind::File(contents.into()), 1, 0, NewNode::default());
-        self.tree.nodes.insert(path, Arc::new(node));
     }
 
     /// Records a mirror. Its pieces were meant for the previous record, and are dropped.

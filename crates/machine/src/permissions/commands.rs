@@ -21,6 +21,7 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::RecordLapses(_)
         | Op::BeginTimeline(_)
         | Op::SetSpare(_)
+        | Op::LiftFence
             if *sender != Identity::Anonymous =>
         {
             Err(Refusal::Invalid(Invalid::LeadersAlone))
@@ -33,7 +34,8 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::RevokeSession(_)
         | Op::RecordLapses(_)
         | Op::BeginTimeline(_)
-        | Op::SetSpare(_) => Ok(()),
+        | Op::SetSpare(_)
+        | Op::LiftFence => Ok(()),
     }
 }
 
@@ -123,7 +125,8 @@ impl Permissions<'_> {
             | Op::RevokeSession(_)
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
-            | Op::SetSpare(_) => Ok(()),
+            | Op::SetSpare(_)
+            | Op::LiftFence => Ok(()),
         }
     }
 
@@ -140,7 +143,8 @@ impl Permissions<'_> {
             | Op::RevokeSession(_)
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
-            | Op::SetSpare(_) => self.permit_op(op),
+            | Op::SetSpare(_)
+            | Op::LiftFence => self.permit_op(op),
         }
     }
 

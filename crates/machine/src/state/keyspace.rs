@@ -85,6 +85,7 @@ impl State {
             version: self.version,
             acls_allow: self.acls_open_keyspace(principal),
             mirrors: &self.mirrors,
+            is_fenced: self.is_fenced(),
             now_ms: self.time_ms,
             first_revision: self.tree.first_generation as i64,
             quota_bytes: self.keyspace_quota(),

@@ -36,10 +36,10 @@ impl mirrors_server::Mirrors for MirrorService {
     type FollowStream = ReceiverStream<Result<FollowReply, Status>>;
 
     async fn list(&self, request: Request<ListRequest>) -> Result<Response<MirrorList>, Status> {
-        let (identity, _, ListRequest { deadline_ms }) = self.admit(request).await?;
+        let (identity, _, ListRequest { deadline_ms, other_cell }) = self.admit(request).await?;
         self.0
             .front
-            .list_mirrors(&identity, deadline(deadline_ms))
+            .list_mirrors(&identity, &other_cell, deadline(deadline_ms))
             .await
             .map(Response::new)
             .map_err(to_status)

@@ -12,6 +12,9 @@ use bramah_wire::tls::{CertificateFiles, ConnectSettings, TlsTransport};
 use bramah_wire::transport::{Tcp, Timeouts, Transport, channel};
 use bramah_wire::v1::Failure;
 use bramah_wire::v1::failure::Code;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::interceptor::{InterceptedService, Interceptor};
@@ -26,6 +29,11 @@ const TIMEOUTS: Timeouts = Timeouts {
     keep_alive_interval: Duration::from_secs(2),
     keep_alive_timeout: Duration::from_secs(4),
 };
+
+/// How long one replica of a source may be silent before the next one is asked, too.
+const ASK_NEXT_AFTER: Duration = Duration::from_millis(200);
+/// No cell has more replicas.
+const MAX_ASKED: u32 = 32;
 
 #[derive(Clone)]
 pub(crate) struct Dialer {
@@ -49,12 +57,21 @@ impl Dialer {
         }
     }
 
-    /// Connects to one replica of a source.
+    /// Connects to the mirror service of one replica of a source.
     pub(super) async fn connect(
         &self,
         cell: &str,
         address: &str,
     ) -> Result<MirrorsClient<InterceptedService<Channel, impl Interceptor + use<>>>, Failure> {
+        Ok(MirrorsClient::new(self.open(cell, address).await?).max_decoding_message_size(MAX_REPLY_BYTES))
+    }
+
+    /// Connects to one replica of another cell.
+    pub(super) async fn open(
+        &self,
+        cell: &str,
+        address: &str,
+    ) -> Result<InterceptedService<Channel, impl Interceptor + Clone + use<>>, Failure> {
         let (address, wants_tls) =
             address.strip_prefix("https://").map_or((address, false), |rest| (rest, true));
         let wants_tls = wants_tls || (self.requires_tls && !is_loopback(address));
@@ -78,7 +95,7 @@ impl Dialer {
             }
             Ok(request)
         };
-        Ok(MirrorsClient::with_interceptor(channel, authorize).max_decoding_message_size(MAX_REPLY_BYTES))
+        Ok(InterceptedService::new(channel, authorize))
     }
 }
 
@@ -117,6 +134,30 @@ pub(super) fn addresses_of(state: &State, cell: &str) -> Result<Vec<String>, Fai
     let unknown = || format!("the cell {cell} is not in the list of cells; add it with `bramah cell add`");
     let known = state.cell_map().cell(cell).map(|known| known.addresses.clone());
     known.filter(|all| !all.is_empty()).ok_or_else(|| failure(Code::NotFound, unknown()))
+}
+
+/// The first answer from any of these addresses of a cell.
+pub(super) async fn ask_any<T, F: Future<Output = Result<T, Failure>>>(
+    cell: &str,
+    addresses: Vec<String>,
+    deadline: Instant,
+    ask: impl Fn(String) -> F,
+) -> Result<T, Failure> {
+    let (mut asked, mut failed) = (FuturesUnordered::new(), None);
+    for (turn, address) in (0..MAX_ASKED).zip(addresses) {
+        let answer = ask(address.clone());
+        asked.push(async move {
+            sleep(ASK_NEXT_AFTER * turn).await;
+            answer.await.map_err(|failure| at_source(cell, &address, failure))
+        });
+    }
+    while let Ok(Some(answer)) = timeout_at(deadline, asked.next()).await {
+        match answer {
+            Ok(answer) => return Ok(answer),
+            Err(failure) => failed = Some(more_telling(failed, failure)),
+        }
+    }
+    Err(failed.unwrap_or_else(|| unavailable(format!("the cell {cell} did not answer in time"))))
 }
 
 /// Says which replica of which cell a failure comes from.

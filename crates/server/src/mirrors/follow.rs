@@ -55,6 +55,7 @@ impl Mirrors {
             biased;
             () = self.front.stopped() => {}
             () = while_leading(self.front.cell.leadership(), |_| self.run_updaters()) => {}
+            () = while_leading(self.front.cell.leadership(), |_| self.examine_fence()) => {}
         }
     }
 

@@ -18,6 +18,7 @@ impl Front {
     pub(crate) async fn list_mirrors(
         &self,
         caller: &Identity,
+        other_cell: &str,
         deadline: Instant,
     ) -> Result<MirrorList, Failure> {
         self.read_barrier_for(caller, deadline).await?;
@@ -28,6 +29,8 @@ impl Front {
         Ok(MirrorList {
             mirrors: visible.into_iter().map(|mirror| self.mirror_status(mirror)).collect(),
             ended: ended.map(|all| EndedMirrors { mirrors: all.iter().map(messages::ended).collect() }),
+            has_taken_over: view.has_taken_over_from(other_cell),
+            fenced: view.is_fenced(),
         })
     }
 

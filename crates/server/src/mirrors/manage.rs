@@ -41,6 +41,15 @@ impl Mirrors {
             let history = self.survey_among(source, request.addresses, deadline).await?.summary.history;
             return Ok(ChangeReply { history, ..ChangeReply::default() });
         }
+        if verb == Verb::LiftFence {
+            let root = Scope::Tree(Path::root());
+            self.permit(by, &root)?;
+            if self.front.cell.read(State::is_fenced) {
+                self.lift_fence(deadline).await?;
+                self.record(sender, "lift_fence", &root);
+            }
+            return Ok(ChangeReply::default());
+        }
         let target = messages::scope(request.target, self.front.cell.name())?;
         self.permit(by, &target)?;
         let (mut reply, version) = (ChangeReply::default(), self.front.cell.read(State::version));
@@ -96,7 +105,7 @@ impl Mirrors {
                 };
                 ("promote_mirror", self.at(&target)?.command(action))
             }
-            Verb::Unspecified | Verb::Identify => {
+            Verb::Unspecified | Verb::Identify | Verb::LiftFence => {
                 return Err(invalid("this replica is too old for the change; upgrade all replicas"));
             }
         };

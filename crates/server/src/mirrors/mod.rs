@@ -3,6 +3,7 @@
 mod messages;
 mod dialer;
 mod survey;
+mod fence;
 mod pull;
 mod follow;
 mod source;

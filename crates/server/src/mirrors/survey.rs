@@ -1,23 +1,14 @@
 //! Asks the source of a mirror about itself.
 
-use std::time::Duration;
-
 use bramah_machine::mirror::{Mirror, Scope, Summary};
 use bramah_wire::mirrors::{MirrorStatus, Source};
 use bramah_wire::v1::Failure;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::Instant;
 
 use super::Mirrors;
-use super::dialer::{addresses_of, at_source, more_telling};
-use super::messages::{self, decode, from_status, unavailable, wire_source};
+use super::dialer::{addresses_of, ask_any};
+use super::messages::{self, decode, from_status, wire_source};
 use crate::front::translate::invalid;
-
-/// How long one replica of a source may be silent before the next one is asked, too.
-const ASK_NEXT_AFTER: Duration = Duration::from_millis(200);
-/// No cell has more replicas.
-const MAX_ASKED: u32 = 32;
 
 /// What one replica of a source has answered.
 pub(super) struct Survey {
@@ -46,21 +37,9 @@ impl Mirrors {
         addresses: Vec<String>,
         deadline: Instant,
     ) -> Result<Survey, Failure> {
-        let (mut asked, mut failed, source) = (FuturesUnordered::new(), None, &source);
-        for (turn, address) in (0..MAX_ASKED).zip(addresses) {
-            asked.push(async move {
-                sleep(ASK_NEXT_AFTER * turn).await;
-                let answer = self.survey_at(source.clone(), &address).await;
-                answer.map_err(|failure| at_source(&source.cell, &address, failure))
-            });
-        }
-        while let Ok(Some(answer)) = timeout_at(deadline, asked.next()).await {
-            match answer {
-                Ok(answer) => return Ok(answer),
-                Err(failure) => failed = Some(more_telling(failed, failure)),
-            }
-        }
-        Err(failed.unwrap_or_else(|| unavailable(format!("the cell {} did not answer in time", source.cell))))
+        let source = &source;
+        let ask = |address: String| async move { self.survey_at(source.clone(), &address).await };
+        ask_any(&source.cell, addresses, deadline, ask).await
     }
 
     pub(super) async fn survey_at(&self, source: Source, address: &str) -> Result<Survey, Failure> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bramah_machine::State;
+use bramah_machine::internal::FENCED;
 use bramah_machine::mirror::Mirror;
 use bramah_wire::mirrors::mirror_status::State as MirrorState;
 
@@ -46,7 +47,8 @@ pub(crate) fn warnings(state: &State) -> BTreeSet<String> {
         }
         false => format!("a mirror of the cell {cell} is not being updated: `bramah mirror list` says why"),
     };
-    state.mirrors().filter(|mirror| !mirror.trouble.is_empty()).map(warning).collect()
+    let fence = state.is_fenced().then(|| FENCED.to_owned());
+    state.mirrors().filter(|mirror| !mirror.trouble.is_empty()).map(warning).chain(fence).collect()
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ impl Plan {
                 &[DEAD_CELL, "crash", "partition"]
             }
             Bug::PromotionKeepsNumbers | Bug::PromotionGrantsLocks => &["planned switch", "lost region"],
-            Bug::RestoreResumesMirrors => &["restored standby"],
+            Bug::RestoreResumesMirrors | Bug::RestoreUnfenced => &["restored standby"],
             _ => return,
         };
         self.faults = faults.iter().map(|name| (*name).to_owned()).collect();

@@ -89,11 +89,14 @@ pub mod mirror_status {
         }
     }
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRequest {
     /// 0: 10 seconds, as in the other requests.
     #[prost(uint32, tag = "1")]
     pub deadline_ms: u32,
+    /// The name of a cell, for `has_taken_over`.
+    #[prost(string, tag = "2")]
+    pub other_cell: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MirrorList {
@@ -102,6 +105,12 @@ pub struct MirrorList {
     /// Only for callers that may change the members.
     #[prost(message, optional, tag = "2")]
     pub ended: ::core::option::Option<EndedMirrors>,
+    /// A switch has given this cell data of `other_cell`.
+    #[prost(bool, tag = "3")]
+    pub has_taken_over: bool,
+    /// This cell was restored, and is read-only until it knows that no other cell has taken over its data.
+    #[prost(bool, tag = "4")]
+    pub fenced: bool,
 }
 /// The last mirror of each target that has none now.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -188,6 +197,8 @@ pub mod change_request {
         TakeOver = 12,
         /// Makes the target a paused mirror of `source` again, after a restore has undone a switch.
         Rejoin = 13,
+        /// Ends the state `fenced`. It needs no target.
+        LiftFence = 14,
     }
     impl Verb {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -210,6 +221,7 @@ pub mod change_request {
                 Self::Confirm => "CONFIRM",
                 Self::TakeOver => "TAKE_OVER",
                 Self::Rejoin => "REJOIN",
+                Self::LiftFence => "LIFT_FENCE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -229,6 +241,7 @@ pub mod change_request {
                 "CONFIRM" => Some(Self::Confirm),
                 "TAKE_OVER" => Some(Self::TakeOver),
                 "REJOIN" => Some(Self::Rejoin),
+                "LIFT_FENCE" => Some(Self::LiftFence),
                 _ => None,
             }
         }

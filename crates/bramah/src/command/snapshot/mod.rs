@@ -79,12 +79,12 @@ pub(super) fn lock_delay_note(chosen: Option<Duration>) -> String {
     }
 }
 
-/// A further sentence for a state with mounts or mirrors.
+/// A further sentence for a state that lists other cells.
 fn resume_note(backup: &Backup) -> &'static str {
-    match backup.state().cell_map().live_mounts().next().is_some()
-        || backup.state().mirrors().next().is_some()
-    {
-        true => ". Its mounts are closed and its mirrors paused until you run `bramah cell resume`",
-        false => "",
+    match backup.state().cell_map().cells.is_empty() {
+        true => "",
+        false => {
+            ". It lists other cells: if it replaces the old one, run `bramah cell resume` once it has started"
+        }
     }
 }

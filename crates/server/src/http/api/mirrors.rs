@@ -75,7 +75,7 @@ async fn list(call: Call, MirrorOptions { path, key, revision }: MirrorOptions, 
     let (front, keys) = (call.front(), key.is_some());
     let found = match (path, key) {
         (None, None) if revision.is_none() => {
-            front.list_mirrors(&call.identity, call.deadline()).await?.mirrors
+            front.list_mirrors(&call.identity, "", call.deadline()).await?.mirrors
         }
         (Some(name), None) | (None, Some(name)) => {
             call.permit_waiting()?;

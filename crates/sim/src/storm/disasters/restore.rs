@@ -30,6 +30,7 @@ pub(super) async fn restore(
     let (header, mut state) = (backup.header(), backup.state().clone());
     let now_ms = system_clocks().wall_ns / 1_000_000;
     state.delay_all_locks(lock_delay_ms, now_ms);
+    state.fence_as(&header.cell);
     state.begin_history(rand::random_range(1..=u64::MAX), now_ms)?;
     let mut folder = DataFolder::open(disk, Path::new(DATA_FOLDER), &header.cell, rand::random(), replica)?;
     let mut log = folder.open_log(tuning(false).log)?;

@@ -46,7 +46,7 @@ pub(crate) enum Incident {
 enum Meanwhile {
     Nothing,
     Switch,
-    /// The restore is from a single file, so the operator stops the cell's clients until it is resumed.
+    /// The restore is from a single file, which does not know of the switch.
     UnarchivedSwitch,
 }
 
@@ -117,12 +117,11 @@ impl Storm {
                 let cell = if meanwhile == Meanwhile::Nothing { standby } else { source };
                 let restored = self.restore_region(cell, meanwhile);
                 if meanwhile == Meanwhile::UnarchivedSwitch {
-                    self.operate(cell, Task::Resume);
-                    self.start_region_clients(cell);
+                    self.run_for(LOCK_DELAY_MS + WORK_MS);
                 } else {
                     self.expect_stopped_mirrors(restored);
-                    self.operate(cell, Task::Resume);
                 }
+                self.operate(cell, Task::Resume);
             }
             Incident::RolledBackSource => {
                 let copied = self.roll_back(source);
@@ -172,9 +171,9 @@ impl Storm {
             self.switch_regions();
         }
         self.run_for(WORK_MS);
-        if meanwhile == Meanwhile::UnarchivedSwitch {
-            self.engine.kill(self.regions.hosts[cell]);
-        } else if let Some((backup, newest)) = backup.as_mut().zip(self.newest_of(cell)) {
+        if meanwhile != Meanwhile::UnarchivedSwitch
+            && let Some((backup, newest)) = backup.as_mut().zip(self.newest_of(cell))
+        {
             backup.keep_commitments(&newest.read(State::commitments));
         }
         let restored = backup.as_ref().map_or(0, |backup| counter(backup.state()));

@@ -52,6 +52,7 @@ pub(super) async fn carry_out(
         Task::Resume => {
             persist(|| redo_switches(&client)).await?;
             persist(|| client.reopen_mounts()).await?;
+            persist(|| client.lift_fence()).await?;
         }
         Task::Switch | Task::Promote | Task::Resync => {}
     }

@@ -1,0 +1,46 @@
+//! Keeps a restored cell read-only until it knows which of its data is still its own (guarantee M-3).
+//!
+//! After the restored moment, the old cell may have mounted a directory or switched data to another cell.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::State;
+use crate::Path;
+use crate::planted::{self, Bug};
+use crate::version::LAPSE_VERSION;
+
+/// The fence is this [internal](Path::is_internal) file.
+const FENCE: &str = "/ls/fence";
+
+/// Lets a restored cell accept changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
+pub struct LiftFence;
+
+#[doc(hidden)]
+impl State {
+    /// Sets the fence of a new cell with this name, if it succeeds a cell that knew others. A copy under another name succeeds
+    /// nobody. Call [`State::delay_all_locks`] first: an operator who waives that delay knows that there is no other owner.
+    pub fn fence_as(&mut self, name: &str) {
+        self.lift_fence();
+        let is_successor = self.cell_map.name == name && !self.cell_map.cells.is_empty();
+        if is_successor && self.delays_all_locks() && !planted::is(Bug::RestoreUnfenced) {
+            self.write_internal(Path::internal(FENCE), Bytes::new());
+        }
+    }
+
+    /// Whether the cell has a fence, which takes effect with cell version 6.
+    pub fn has_fence(&self) -> bool {
+        !self.cell_map.cells.is_empty() && self.node(&Path::internal(FENCE)).is_some()
+    }
+
+    /// Whether the cell refuses to change data that another cell could own.
+    pub fn is_fenced(&self) -> bool {
+        self.has_fence() && self.version >= LAPSE_VERSION
+    }
+
+    pub(crate) fn lift_fence(&mut self) {
+        self.tree.nodes.remove(&Path::internal(FENCE));
+    }
+}
