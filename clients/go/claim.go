@@ -63,6 +63,8 @@ func (c *claim) verify(ctx context.Context) error {
 			c.wrote(file.Generation, file.Contents)
 		}
 		return nil
+	case err == nil && c.registration:
+		return c.yield(ctx)
 	case err == nil:
 		err = errReplaced
 	case code == pb.Failure_NODE_DELETED:
@@ -72,6 +74,16 @@ func (c *claim) verify(ctx context.Context) error {
 	}
 	c.release()
 	return err
+}
+
+// yield leaves a file that another client has written to that client. If the file vanishes with the handle, the writer was no successor.
+func (c *claim) yield(ctx context.Context) error {
+	_ = c.handle.Close(ctx) // If this fails, the file is still there.
+	c.handle = nil
+	if _, err := c.router.Do(ctx, &pb.GetStat{Path: c.path}); session.Code(err) == pb.Failure_NOT_FOUND {
+		return nil
+	}
+	return errReplaced
 }
 
 func (c *claim) wroteLast(file File) bool {

@@ -78,3 +78,14 @@ func TestAnOperatorDrainsAnInstance(t *testing.T) {
 	command(t, "service", "undrain", service, own.ID)
 	Equal(t, next(), []bramah.Instance{own})
 }
+
+func TestAnOverwrittenRegistrationComesBack(t *testing.T) {
+	ctx, client, _ := setUp(t)
+	registration := Must(client.Register(ctx, "overwritten", bramah.Instance{ID: "a", Address: "localhost", Port: 1}))
+	defer func() { OK(t, registration.Close(ctx)) }()
+	Must(client.Set(ctx, "/services/overwritten/a", []byte(`{"address":"localhost","port":2}`)))
+	Eventually(t, func() bool {
+		found := Must(client.Lookup(ctx, "overwritten"))
+		return len(found) == 1 && found[0].Port == 1
+	})
+}

@@ -83,6 +83,12 @@ def test_a_removed_or_replaced_registration_stays_away(client: Client) -> None:
         new.update(WEB)
 
 
+def test_an_overwritten_registration_comes_back(client: Client) -> None:
+    with client.registry().register("overwritten", "a", WEB):
+        client.set("/services/overwritten/a", '{"address":"localhost","port":2}')
+        eventually(lambda: client.registry().lookup("overwritten") == {"a": WEB})
+
+
 def test_invalid_files_are_left_out(client: Client) -> None:
     files = ['{"address":"a","port":1,"newer":1}', "", "7", '["port"]', "[" * 9000, '{"address":1,"port":1}']
     client.mkdir("/services/junk/folder", parents=True)

@@ -13,6 +13,7 @@ use tracing::{info, warn};
 use self::open_file::{MAX_UNCONFIRMED, OpenFile};
 use crate::api::client::Client;
 use crate::api::files::File;
+use crate::api::handle::Handle;
 use crate::error::Error;
 use crate::node::Stat;
 use crate::session::watch_events::EventKind;
@@ -126,7 +127,7 @@ impl<T: Clone, S: From<FileStatus> + PartialEq> Reconciler<T, S> {
                 }
                 Err(error) => error,
             };
-            let status = self.status_after(&mut file, error);
+            let status = self.status_after(&mut file, error).await;
             let is_replaced = matches!(status, FileStatus::Replaced { .. });
             let goes_on = matches!(status, FileStatus::Away { .. })
                 || is_replaced && self.on_conflict == OnConflict::Recreate;
@@ -196,17 +197,27 @@ impl<T: Clone, S: From<FileStatus> + PartialEq> Reconciler<T, S> {
     }
 
     /// The status that follows from an error. Closes the file if the error says that it is lost.
-    fn status_after(&mut self, file: &mut Option<OpenFile>, error: Error) -> FileStatus {
-        let path = &self.path;
+    async fn status_after(&mut self, file: &mut Option<OpenFile>, error: Error) -> FileStatus {
+        let path = Arc::clone(&self.path);
         match error {
             Error::NodeDeleted { .. } if self.on_conflict == OnConflict::Yield => {
                 warn!(%path, "another client deleted the node: it is not created again");
                 FileStatus::Removed
             }
             Error::GenerationMismatch { .. } => {
-                warn!(%path, %error, "another process has taken over the node");
                 // The file must end when the other process closes it, so it must not stay open here.
-                self.close(file);
+                if let Some(handle) = self.close(file) {
+                    handle.close().await;
+                }
+                // A successor would have it open.
+                if self.on_conflict == OnConflict::Yield
+                    && matches!(self.client.stat(&*path).await, Err(Error::NotFound { .. }))
+                {
+                    let message = format!("{path} was overwritten, but only its owner can change it");
+                    warn!("{message}; creating it again");
+                    return FileStatus::Away { error: Error::GenerationMismatch { message, current: None } };
+                }
+                warn!(%path, %error, "another process has taken over the node");
                 FileStatus::Replaced { error }
             }
             Error::AlreadyExists { .. } | Error::WrongKind { .. }
@@ -238,14 +249,15 @@ impl<T: Clone, S: From<FileStatus> + PartialEq> Reconciler<T, S> {
         }
     }
 
-    fn close(&mut self, file: &mut Option<OpenFile>) {
-        if let Some(lost) = file.take() {
-            let (instance, generation) = (lost.handle.instance(), lost.generation);
-            let is_unconfirmed = !lost.unconfirmed.is_empty();
-            self.last_known = Some(LastKnown { instance, generation, is_unconfirmed });
-            self.possible_contents = lost.unconfirmed;
-            self.possible_contents.push(lost.contents);
-        }
+    /// Dropping the handle closes it.
+    fn close(&mut self, file: &mut Option<OpenFile>) -> Option<Handle> {
+        let lost = file.take()?;
+        let (instance, generation) = (lost.handle.instance(), lost.generation);
+        let is_unconfirmed = !lost.unconfirmed.is_empty();
+        self.last_known = Some(LastKnown { instance, generation, is_unconfirmed });
+        self.possible_contents = lost.unconfirmed;
+        self.possible_contents.push(lost.contents);
+        Some(lost.handle)
     }
 
     /// Waits until there is no node at the path, or the owner does not want the file any more.

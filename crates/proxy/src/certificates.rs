@@ -47,30 +47,52 @@ pub(crate) fn in_folder(folder: &Path) -> Result<Vec<CertificateFiles>, TlsError
     if found.is_empty() { Err(TlsError::NoCertificate { path: folder.to_owned() }) } else { Ok(found) }
 }
 
+/// A certificate with its key.
+#[derive(Clone, Debug)]
+struct Presented {
+    resolver: Arc<dyn ResolvesServerCert>,
+    expires: i64,
+    /// A wildcard is listed without its star.
+    names: Vec<String>,
+}
+
+impl Presented {
+    fn read(files: &CertificateFiles) -> Result<Self, TlsError> {
+        let resolver = server_config(files, None, &[])?.cert_resolver;
+        let chain = certificates(&files.certificates, "certificates")?;
+        let (expires, names) = names_in(&chain[0]).unwrap_or_default();
+        Ok(Presented { resolver, expires, names })
+    }
+}
+
 /// Certificates by their DNS names.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ByName {
-    /// A wildcard is listed without its star. Of several certificates, the one that expires last counts.
-    names: HashMap<String, (i64, Arc<dyn ResolvesServerCert>)>,
-    /// For a client that asks for no name, or for an unknown one.
-    first: Option<Arc<dyn ResolvesServerCert>>,
+    /// The first is for a client that asks for no name, or for an unknown one.
+    all: Vec<(PathBuf, Presented)>,
+    /// The index of the certificate with the name that expires last.
+    names: HashMap<String, usize>,
 }
 
 impl ByName {
-    pub(crate) fn read(all: &[CertificateFiles]) -> Result<Self, TlsError> {
-        let mut read = ByName { names: HashMap::new(), first: None };
-        for files in all {
-            let resolver = server_config(files, None, &[])?.cert_resolver;
-            let chain = certificates(&files.certificates, "certificates")?;
-            let (expires, names) = names_in(&chain[0]).unwrap_or_default();
-            for name in names {
-                if read.names.get(&name).is_none_or(|(other, _)| *other < expires) {
-                    read.names.insert(name, (expires, Arc::clone(&resolver)));
+    /// Reads these files, and also returns the first error. A file that cannot be used keeps the certificate that it has here, so
+    /// that it holds up the renewal of no other.
+    pub(crate) fn renewed(&self, files: &[CertificateFiles]) -> (Self, Option<TlsError>) {
+        let (mut next, mut failure) = (ByName::default(), None);
+        for files in files {
+            let before =
+                || self.all.iter().find(|(path, _)| *path == files.certificates).map(|(_, it)| it.clone());
+            let read = Presented::read(files).map_err(|error| _ = failure.get_or_insert(error));
+            let Some(presented) = read.ok().or_else(before) else { continue };
+            for name in &presented.names {
+                let other = next.names.get(name).and_then(|index| next.all.get(*index));
+                if other.is_none_or(|(_, other)| other.expires < presented.expires) {
+                    next.names.insert(name.clone(), next.all.len());
                 }
             }
-            read.first.get_or_insert(resolver);
+            next.all.push((files.certificates.clone(), presented));
         }
-        Ok(read)
+        (next, failure)
     }
 }
 
@@ -78,7 +100,7 @@ impl ResolvesServerCert for ByName {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().unwrap_or_default().trim_end_matches('.');
         let found = self.names.get(name).or_else(|| self.names.get(&name[name.find('.')?..]));
-        found.map(|(_, resolver)| resolver).or(self.first.as_ref())?.resolve(hello)
+        self.all.get(found.copied().unwrap_or(0))?.1.resolver.resolve(hello)
     }
 }
 

@@ -71,6 +71,8 @@ mod admin;
 mod registry;
 mod source;
 mod proxy;
+#[doc(hidden)]
+pub mod internal;
 
 pub use bramah_balance::Instance;
 pub use bramah_routes as routes;

@@ -11,6 +11,9 @@ pub(crate) fn uptime() -> Duration {
     clock_gettime(ClockId::Boottime).try_into().unwrap_or(Duration::MAX)
 }
 
+/// [`uptime`], or its like in a simulation.
+pub(crate) type Uptime = fn() -> Duration;
+
 /// One leadership of an election.
 #[derive(Debug)]
 pub(crate) struct Term {
@@ -33,8 +36,12 @@ impl Term {
 
     /// Whoever forwards bytes asks this, because after a pause of the process the timers may come too late.
     pub(crate) fn is_trusted(&self) -> bool {
+        self.is_trusted_by(uptime)
+    }
+
+    pub(crate) fn is_trusted_by(&self, clock: Uptime) -> bool {
         let until = self.trusted_until.load(Relaxed);
-        until == u64::MAX || (uptime().as_millis() as u64) < until
+        until == u64::MAX || (clock().as_millis() as u64) < until
     }
 }
 

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 pub use bramah_client::tls::TlsError;
-use bramah_client::tls::{CHECK_AGAIN, CertificateFiles, FileStamps, client_config, roots, server_config};
+use bramah_client::tls::{CHECK_AGAIN, CertificateFiles, FileStamps, client_config, roots};
 use parking_lot::Mutex;
-use rustls::ClientConfig;
 use rustls::crypto::ring;
 use rustls::server::WebPkiClientVerifier;
+use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -31,6 +31,7 @@ pub(crate) struct Tls {
     mode: Mode,
     /// The files could not be used when they were read last.
     is_failing: AtomicBool,
+    certificates: ArcSwap<ByName>,
     acceptor: ArcSwapOption<ShownAcceptor>,
     upstream: ArcSwapOption<UpstreamTls>,
     /// The stamps of the files when they were read last.
@@ -54,6 +55,7 @@ impl Tls {
             options: options.clone(),
             mode: settings.mode,
             is_failing: AtomicBool::new(false),
+            certificates: ArcSwap::default(),
             acceptor: ArcSwapOption::empty(),
             upstream: ArcSwapOption::empty(),
             seen: Mutex::default(),
@@ -62,21 +64,16 @@ impl Tls {
         Ok(tls)
     }
 
-    /// Reads all files again. If one of them is invalid, the configuration stays as it is.
+    /// Reads all files again. What an invalid one configures stays as it is.
     pub(crate) fn read(&self) -> Result<(), TlsError> {
         // One reader at a time. The stamps are taken first, so that a change during the read is noticed later.
         let mut seen = self.seen.lock();
         let stamps = self.stamps();
         // After an error the next check reads the files again: the cause may be outside them.
         *seen = FileStamps::default();
-        let own = self.options.upstream_certificate.as_ref().map(files_of);
-        let instances =
-            self.instances.as_ref().map(|settings| UpstreamTls::new(settings, own.as_ref())).transpose();
-        let read = self.new_acceptor().and_then(|clients| Ok((clients, instances?)));
+        let read = self.read_for_clients().and(self.read_for_instances());
         self.is_failing.store(read.is_err(), Relaxed);
-        let (clients, instances) = read?;
-        self.acceptor.store(clients.map(|acceptor| Arc::new(ShownAcceptor(acceptor))));
-        self.upstream.store(instances.map(Arc::new));
+        read?;
         *seen = stamps;
         Ok(())
     }
@@ -87,9 +84,18 @@ impl Tls {
         Ok(self.clients.iter().map(files_of).chain(in_folder.unwrap_or_default()).collect())
     }
 
-    fn new_acceptor(&self) -> Result<Option<TlsAcceptor>, TlsError> {
+    fn read_for_instances(&self) -> Result<(), TlsError> {
+        let Some(settings) = &self.instances else { return Ok(()) };
+        let own = self.options.upstream_certificate.as_ref().map(files_of);
+        self.upstream.store(Some(Arc::new(UpstreamTls::new(settings, own.as_ref())?)));
+        Ok(())
+    }
+
+    fn read_for_clients(&self) -> Result<(), TlsError> {
         let presented = self.presented()?;
-        let Some(first) = presented.first() else { return Ok(None) };
+        if presented.is_empty() {
+            return Ok(());
+        }
         let verifier = |path: &PathBuf| {
             let builder = WebPkiClientVerifier::builder_with_provider(
                 Arc::new(roots(path)?),
@@ -99,11 +105,20 @@ impl Tls {
                 .build()
                 .map_err(|error| TlsError::Invalid { path: path.clone(), problem: error.to_string() })
         };
-        let protocols: &[&[u8]] = if self.mode == Mode::Http { &[b"h2", b"http/1.1"] } else { &[] };
-        let mut config =
-            server_config(first, self.options.client_roots.as_ref().map(verifier).transpose()?, protocols)?;
-        config.cert_resolver = Arc::new(ByName::read(&presented)?);
-        Ok(Some(TlsAcceptor::from(Arc::new(config))))
+        let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()?;
+        let builder = match self.options.client_roots.as_ref().map(verifier).transpose()? {
+            Some(verifier) => builder.with_client_cert_verifier(verifier),
+            None => builder.with_no_client_auth(),
+        };
+        let (certificates, failure) = self.certificates.load().renewed(&presented);
+        self.certificates.store(Arc::new(certificates));
+        let mut config = builder.with_cert_resolver(self.certificates.load_full());
+        if self.mode == Mode::Http {
+            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        }
+        self.acceptor.store(Some(Arc::new(ShownAcceptor(TlsAcceptor::from(Arc::new(config))))));
+        failure.map_or(Ok(()), Err)
     }
 
     fn stamps(&self) -> FileStamps {
@@ -159,7 +174,7 @@ pub(crate) async fn follow_files(tls: Arc<Tls>, mut stage: watch::Receiver<Stage
             }
             Ok(Some(Err(error))) if told != error.to_string() => {
                 told = error.to_string();
-                tracing::warn!(%error, "the new TLS files cannot be used; keeping the previous ones");
+                tracing::warn!(%error, "a new TLS file cannot be used; keeping the previous one");
             }
             Ok(_) => {}
             Err(error) => return tracing::error!(%error, "no longer checking the TLS files for changes"),

@@ -1,6 +1,7 @@
 //! `cargo xtask bench --peer nginx`: compares two proxies, in turn, each alone on one core, in front of the
 //! same instances.
 
+mod routes;
 mod datagrams;
 mod idle;
 mod loads;
@@ -84,6 +85,8 @@ struct Bench {
 struct Running {
     process: Process,
     address: String,
+    /// The cell that has its routes.
+    _cell: Option<Process>,
 }
 
 pub(super) fn run(arguments: lexopt::Parser, program: Option<&Path>) -> Result<ExitCode> {
@@ -133,13 +136,16 @@ impl Bench {
 
     fn start(&self, name: &str, load: &Load) -> Result<Running> {
         let address = free_address()?;
+        let cell = (name == OURS && load.routed).then(|| self.start_cell(load)).transpose()?;
         let (mut command, log) = match name {
             PEER => (nginx::proxy(self.folder(), &self.instances, load, &address)?, "nginx-proxy.log"),
-            _ => (self.ours(load, &address), "bramah-proxy.log"),
+            _ => {
+                (self.ours(load, &address, cell.as_ref().map(|(_, address)| &**address)), "bramah-proxy.log")
+            }
         };
         command.env("LC_ALL", "C");
         let process = Process::start(command, &self.folder().join(log), Output::Log)?;
-        let running = Running { process, address };
+        let running = Running { process, address, _cell: cell.map(|(process, _)| process) };
         if load.udp {
             datagrams::wait_until_carried(&running.address, READY_WITHIN)?;
         } else {
@@ -148,11 +154,36 @@ impl Bench {
         Ok(running)
     }
 
-    /// With all features: retries, ejection of outliers, metrics and limits.
-    fn ours(&self, load: &Load, address: &str) -> Command {
-        let mut command = pinned(PROXY_CORE, &self.bramah.program);
+    /// A cell of one replica with the routes, and its address.
+    fn start_cell(&self, load: &Load) -> Result<(Process, String)> {
+        let (clients, peers) = (free_address()?, free_address()?);
+        let mut command = pinned(&self.other_cores, &self.bramah.program);
         command
-            .args(["proxy", "--listen", address, "--to", &self.instances.of(load).join(",")])
+            .args(["server", "--cell", "bench", "--replica", "1", "--bootstrap", "--data"])
+            .arg(self.folder().join(&clients));
+        command.args([
+            "--clients-listen",
+            &clients,
+            "--peers-listen",
+            &peers,
+            "--members",
+            &format!("1={peers}/{clients}"),
+        ]);
+        let process = Process::start(command, &self.folder().join("cell.log"), Output::Log)?;
+        wait_until_listening(&process, &clients)?;
+        routes::store(&self.bramah.program, &clients, self.instances.of(load), self.folder())?;
+        Ok((process, clients))
+    }
+
+    /// With all features: retries, ejection of outliers, metrics and limits.
+    fn ours(&self, load: &Load, address: &str, cell: Option<&str>) -> Command {
+        let mut command = pinned(PROXY_CORE, &self.bramah.program);
+        match cell {
+            Some(cell) => command.args(["proxy", "--addresses", cell, "--routes", routes::TABLE]),
+            None => command.args(["proxy", "--to", &self.instances.of(load).join(",")]),
+        };
+        command
+            .args(["--listen", address])
             .args(["--workers", "1", "--admin", "127.0.0.1:0"])
             .args(["--exit-with-parent", &std::process::id().to_string()]);
         if load.udp {

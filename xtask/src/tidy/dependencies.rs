@@ -19,7 +19,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("routes", &["wire"], &[]),
     ("proxy", &["balance", "client", "metrics", "routes"], &["fuzz"]),
     ("server", &["cell", "dns", "etcd", "machine", "metrics", "routes", "wire"], &["client", "fuzz"]),
-    ("sim", &["cell", "client", "etcd", "machine", "server", "wire"], &[]),
+    ("sim", &["cell", "client", "etcd", "machine", "proxy", "server", "wire"], &[]),
     ("bramah", &["client", "etcd", "proxy", "server"], &["fuzz", "sim"]),
     (
         "released",

@@ -140,7 +140,7 @@ async fn until_signal(proxy: &Proxy, signals: &mut Signals, hang_up: &mut Signal
         match proxy.renew_tls() {
             Ok(()) => tracing::info!("reloaded the TLS files"),
             Err(error) => {
-                tracing::warn!(%error, "the new TLS files cannot be used; the proxy keeps the previous ones")
+                tracing::warn!(%error, "a new TLS file cannot be used; keeping the previous one")
             }
         }
     }

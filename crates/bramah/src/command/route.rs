@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use bramah_client::discovery::Snapshot;
+use bramah_client::discovery::{Health, Snapshot};
 use bramah_client::{Client, Error};
 use bramah_proxy::routes::{Backend, DIRECTORY, MAX_TEXT_BYTES, Table, TableError, from_stored, to_stored};
 use serde_json::{Value, json};
@@ -16,6 +16,7 @@ use crate::output::{Failure, Printer};
 
 /// How many backends without instances `apply` names.
 const NAMED: usize = 10;
+const DRAINED: &str = "drained";
 
 /// Runs the command.
 pub async fn run(shared: &Shared, command: RouteCommand) -> Result<(), Failure> {
@@ -86,8 +87,7 @@ fn read(file: &Path) -> Result<(Table, Vec<u8>), Failure> {
         bytes.ok_or_else(|| wrong(format!("a table can have at most {} MiB", MAX_TEXT_BYTES >> 20)))?;
     let text = input::text(&bytes).map_err(wrong)?;
     let explained = |error: TableError| {
-        let unusual =
-            error.line.and_then(|line| Some((line, input::look_alike(text.lines().nth(line - 1)?)?)));
+        let unusual = error.line.and_then(|line| Some((line, input::not_toml(text.lines().nth(line - 1)?)?)));
         wrong(unusual.map_or_else(|| error.to_string(), |(line, problem)| format!("line {line}: {problem}")))
     };
     Ok((Table::parse(&text).map_err(explained)?, to_stored(&text).map_err(explained)?))
@@ -131,7 +131,7 @@ fn instances(registry: &Snapshot, backend: &Backend) -> Option<Vec<[String; 3]>>
         .instances(service)
         .filter(|one| tag.as_ref().is_none_or(|tag| one.instance.tags.contains(tag)));
     let shown = chosen.map(|one| {
-        let state = if one.instance.weight == 0 { "drained" } else { one.instance.health.name() };
+        let state = if one.instance.weight == 0 { DRAINED } else { one.instance.health.name() };
         [one.id.to_string(), one.instance.authority(), state.to_owned()]
     });
     Some(shown.collect())
@@ -184,10 +184,19 @@ async fn explain(client: &Client, name: &str, url: &str) -> Result<(String, Valu
         .map_or(format!("forwards {sent} to"), |(status, to)| format!("redirects with {status} to {to}"));
     let (mut lines, mut targets) =
         (vec![format!("the route {} at line {} {outcome}", route.name, route.line)], Vec::new());
-    let total: u32 = route.to.iter().map(|target| target.weight).sum();
+    let mut all = Vec::new();
     for target in &route.to {
-        let found = instances_now(client, &target.backend).await?;
-        let percent = (f64::from(target.weight) * 1e4 / f64::from(total)).round() / 100.0;
+        all.push((target, instances_now(client, &target.backend).await?));
+    }
+    // As in the proxy, a target without a healthy instance leaves its share to the others.
+    let serves = |found: &[[String; 3]]| {
+        found.iter().any(|[.., state]| state != DRAINED && state != Health::Critical.name())
+    };
+    let any_serves = all.iter().any(|(target, found)| target.weight > 0 && serves(found));
+    let share = |weight: u32, found: &[[String; 3]]| if any_serves && !serves(found) { 0 } else { weight };
+    let total: u32 = all.iter().map(|(target, found)| share(target.weight, found)).sum();
+    for (target, found) in all {
+        let percent = (f64::from(share(target.weight, &found)) * 1e4 / f64::from(total)).round() / 100.0;
         lines.push(format!(
             "  {} ({percent} %){}",
             target.backend,
@@ -196,7 +205,7 @@ async fn explain(client: &Client, name: &str, url: &str) -> Result<(String, Valu
         lines.extend(found.iter().map(|[id, address, state]| format!("    {id} at {address}, {state}")));
         let found =
             found.iter().map(|[id, address, state]| json!({ "id": id, "address": address, "state": state }));
-        targets.push(json!({ "backend": target.backend.to_string(), "weight": target.weight, "instances": found.collect::<Value>() }));
+        targets.push(json!({ "backend": target.backend.to_string(), "weight": target.weight, "percent": percent, "instances": found.collect::<Value>() }));
     }
     let redirect = location.map(|(status, location)| json!({ "status": status, "location": location }));
     Ok((

@@ -45,8 +45,16 @@ fn utf_16(bytes: &[u8], decode: fn([u8; 2]) -> u16) -> Result<String, String> {
     text.ok().filter(|_| is_whole).ok_or_else(|| "its UTF-16 is damaged; save it as UTF-8".to_owned())
 }
 
+/// Says why a line that somebody has pasted is not TOML, if the cause is a frequent one.
+pub fn not_toml(line: &str) -> Option<String> {
+    match line.trim_start().starts_with("```") {
+        true => Some("``` is Markdown; remove this line".into()),
+        false => look_alike(line),
+    }
+}
+
 /// Finds a character outside quotes and comments that looks like another one, and says what to write.
-pub fn look_alike(line: &str) -> Option<String> {
+fn look_alike(line: &str) -> Option<String> {
     let mut quote = None;
     for char in line.chars() {
         match quote {

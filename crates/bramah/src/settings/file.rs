@@ -40,10 +40,7 @@ fn cause(line: &str) -> Option<String> {
     if line.starts_with("[member") {
         return Some("each member begins with [[member]], in double brackets".into());
     }
-    if line.starts_with("```") {
-        return Some("``` is not part of the settings; remove this line".into());
-    }
-    input::look_alike(line)
+    input::not_toml(line)
 }
 
 struct Reader<'a> {
@@ -326,7 +323,7 @@ mod tests {
             ),
             ("cell =\u{a0}\"west\"", ":1: not TOML: this line contains a non-breaking space (U+00A0)"),
             ("cell = “west”", "a typographic quotation mark (U+201C); write \""),
-            ("```toml\ncell = \"west\"\n```", ":1: not TOML: ``` is not part of the settings"),
+            ("```toml\ncell = \"west\"\n```", ":1: not TOML: ``` is Markdown"),
         ] {
             assert!(error(text).contains(cause), "{}", error(text));
         }

@@ -89,6 +89,7 @@ fn a_proxy_follows_its_table_and_starts_again_without_the_cell() {
     register(&cell, "Canary:1", &["--tag", "v1.2"]);
     assert_fails(&cell.run(&["proxy", "--routes", "edge", "--listen", "127.0.0.1:0"]), 1, &["route apply"]);
     assert_fails(&apply(&cell, &TABLE.replace("weight = 1", "wieght = 1")), 2, &["line 8", "wieght"]);
+    assert_fails(&apply(&cell, &format!("```toml{TABLE}```")), 2, &["line 1", "Markdown"]);
     assert!(apply(&cell, &format!("\u{feff}{}", TABLE.replace('\n', "\r\n"))).status.success());
     let explained = stdout(&cell.run(&["route", "explain", "edge", "https://shop.example:8443/api/x?y"]));
     assert_has(&explained, &["line 2 forwards /x?y", "tag v1.2 (10 %)", "Canary:1 at 127.0.0.1"]);
@@ -115,6 +116,7 @@ fn a_proxy_follows_its_table_and_starts_again_without_the_cell() {
     assert_eq!(figures(&proxy)["routes"][0]["answers"][1], 51);
     cell.json(&["service", "drain", "api", "stable"]);
     until(50, canaries);
+    assert_has(&stdout(&cell.run(&["route", "explain", "edge", "shop.example/api"])), &["tag v1.2 (100 %)"]);
     assert_has(&get(replica, "127.0.0.1", "/v1/services/api"), &["\"drained\":true"]);
     cell.json(&["service", "undrain", "api", "stable"]);
     until(true, || canaries() < 10);
@@ -308,4 +310,27 @@ fn a_crashed_canary_fails_no_request_and_a_table_that_was_hidden_is_read_again()
     until(true, || figures(&proxy)["stale_seconds"].as_u64() > Some(0));
     cell.json(&["set", "/acl/readers", "*"]);
     until(true, || ask().contains("x-team: later"));
+}
+
+#[test]
+fn a_route_limits_how_long_its_client_may_read_nothing() {
+    let (cell, endless) = (ProcessCell::start(1), TcpListener::bind("127.0.0.1:0").unwrap());
+    let to = endless.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut stream in endless.incoming().flatten() {
+            let _ = stream
+                .write_all(b"HTTP/1.1 200 OK\r\n\r\n")
+                .and_then(|()| std::io::copy(&mut std::io::repeat(0), &mut stream));
+        }
+    });
+    assert!(
+        apply(&cell, &format!("[[route]]\nstream_timeout = '1s'\nto = [{{ address = '{to}' }}]"))
+            .status
+            .success()
+    );
+    let proxy =
+        Proxy::start(&cell, &["--routes", "edge", "--admin", "127.0.0.1:0", "--stream-timeout", "1h"]);
+    let mut client = TcpStream::connect(proxy.address("listen")).unwrap();
+    client.write_all(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").unwrap();
+    until(true, || ["connections_overdue", "broken_answers"].iter().any(|name| figures(&proxy)[name] == 1));
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tracing::{debug, warn};
 
@@ -32,6 +32,7 @@ pub struct Follower {
 
 struct Task {
     handle: JoinHandle<()>,
+    relist: Arc<Notify>,
     reads: Box<dyn Fn() -> Reads + Send + Sync>,
 }
 
@@ -52,8 +53,9 @@ impl Follower {
         let (trouble_sender, trouble) = watch::channel(None);
         let reads = Box::new(watch.counts());
         let runtime = watch.runtime().clone();
-        let handle = runtime.spawn(follow(watch, sender, trouble_sender));
-        Ok(Self { snapshots, trouble, task: Arc::new(Task { handle, reads }), runtime })
+        let relist = Arc::<Notify>::default();
+        let handle = runtime.spawn(follow(watch, sender, trouble_sender, Arc::clone(&relist)));
+        Ok(Self { snapshots, trouble, task: Arc::new(Task { handle, relist, reads }), runtime })
     }
 
     /// The newest snapshot.
@@ -81,6 +83,12 @@ impl Follower {
         self.trouble.borrow().clone()
     }
 
+    /// Has the follower list the services again, and read the instances that differ. No event tells it when a changed file in `/acl`
+    /// lets it read more or less.
+    pub fn relist(&self) {
+        self.task.relist.notify_one();
+    }
+
     /// What the follower has read from the cell so far.
     #[must_use]
     pub fn reads(&self) -> Reads {
@@ -101,10 +109,19 @@ async fn follow(
     mut watch: ServiceWatch,
     snapshots: watch::Sender<Arc<Snapshot>>,
     trouble: watch::Sender<Option<Error>>,
+    relist: Arc<Notify>,
 ) {
     let mut pause = FIRST_PAUSE;
     loop {
-        match watch.next_snapshot().await {
+        let next = tokio::select! {
+            biased;
+            next = watch.next_snapshot() => next,
+            () = relist.notified() => {
+                watch.relist();
+                continue;
+            }
+        };
+        match next {
             Ok(snapshot) => {
                 if let Some(snapshot) = snapshot {
                     snapshots.send_replace(snapshot);

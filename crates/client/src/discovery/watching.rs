@@ -103,6 +103,11 @@ impl ServiceWatch {
         self.reads.now()
     }
 
+    /// Makes the next update a full one.
+    pub(super) fn relist(&mut self) {
+        self.must_scan = true;
+    }
+
     pub(super) fn runtime(&self) -> &Runtime {
         self.client.runtime()
     }

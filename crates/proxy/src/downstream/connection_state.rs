@@ -34,6 +34,8 @@ pub(crate) struct ConnectionState {
     /// answer.
     must_reset: AtomicBool,
     held: HeldAnswers,
+    /// For how many nanoseconds the client may take nothing, by the routes of its answers; 0 before the first.
+    stall_limit: AtomicU64,
     /// Whether it is a tunnel, which carries something other than HTTP and ends each direction separately.
     tunnel: AtomicBool,
     /// The worker found that a time limit was exceeded.
@@ -133,6 +135,7 @@ impl ConnectionState {
             framing_error: AtomicU8::new(0),
             must_reset: AtomicBool::new(false),
             held: HeldAnswers::new(now),
+            stall_limit: AtomicU64::new(0),
             tunnel: AtomicBool::new(false),
             due: AtomicBool::new(false),
             drains: AtomicBool::new(false),
@@ -259,6 +262,12 @@ impl ConnectionState {
         self.must_reset.store(must_reset, Relaxed);
     }
 
+    /// An answer begins, which the client may leave unread for this long. Among concurrent ones, the longest time counts.
+    pub(crate) fn allow_stall(&self, limit: Duration) {
+        let of_others = if self.in_flight.load(Relaxed) > 1 { self.stall_limit.load(Relaxed) } else { 0 };
+        self.stall_limit.store(of_others.max(limit.as_nanos().try_into().unwrap_or(u64::MAX)), Relaxed);
+    }
+
     /// An answer has data for the client. It calls this again whenever the client has taken some.
     pub(crate) fn hold(&self, before: Option<Term>) -> Term {
         let now = self.held.term.load(Relaxed);
@@ -302,6 +311,10 @@ impl ConnectionState {
         let longer_than = |since: u64, limit: Duration| now.since(Time::from_nanos(since)) > limit;
         let (head_since, idle_since) = (self.head_since.load(Relaxed), self.idle_since.load(Relaxed));
         let blocked = self.blocked.load(Relaxed);
+        let stall = match self.stall_limit.load(Relaxed) {
+            0 => times.stream_idle,
+            nanos => Duration::from_nanos(nanos),
+        };
         // The next head is not read while an answer is under way. After its request has ended, bytes of the answer may
         // still wait.
         let idle = self.in_flight.load(Relaxed) == 0 && !blocked;
@@ -311,9 +324,7 @@ impl ConnectionState {
             Some(Overdue::Head)
         } else if idle && longer_than(idle_since, times.idle) {
             Some(Overdue::Idle)
-        } else if blocked && longer_than(self.moved.load(Relaxed), times.stream_idle)
-            || self.held.too_long(now, times.stream_idle)
-        {
+        } else if blocked && longer_than(self.moved.load(Relaxed), stall) || self.held.too_long(now, stall) {
             Some(Overdue::Stalled)
         } else {
             None

@@ -248,6 +248,7 @@ fn relay(
     version: Version,
 ) -> Response<ResponseBody> {
     active_call.answered();
+    client.state.allow_stall(route.times.stream_idle);
     let shared = &client.worker.shared;
     let (mut head, body) = response.into_parts();
     head::remove_hop_by_hop(&mut head.headers);

@@ -19,6 +19,7 @@ use super::leaders::Leaders;
 use super::state::{self, Saved};
 use super::wanted::{SourceError, Wanted};
 use crate::catalog::Condition;
+use crate::term::uptime;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How often the age is updated, and changes are saved.
@@ -27,9 +28,9 @@ const TICK: Duration = Duration::from_millis(250);
 const TOUCH_EVERY: Duration = Duration::from_secs(5);
 
 /// A client gets no events for what it may not read, and none when an ACL's file changes. So the table and the registry are also
-/// read again at these intervals.
+/// checked at these intervals.
 const CHECK_TABLE_EVERY: Duration = Duration::from_secs(2);
-const READ_REGISTRY_EVERY: Duration = Duration::from_secs(30);
+const LIST_REGISTRY_EVERY: Duration = Duration::from_secs(30);
 /// For how many services without instances the cause is looked for.
 const MAX_EXPLAINED: usize = 100;
 
@@ -38,7 +39,6 @@ const MAX_EXPLAINED: usize = 100;
 pub(super) struct Progress {
     pub(super) cell: String,
     pub(super) client: Option<Client>,
-    /// It lasts as long as this, so that its snapshots go on.
     follower: Option<Follower>,
     /// All that is known comes from the cell, and not from the state folder.
     pub(super) is_live: bool,
@@ -92,35 +92,25 @@ impl Following {
 
     async fn follow_registry(&self, registry: &Registry, first: Option<Follower>) {
         let Some(mut follower) = first else { return };
-        loop {
-            let rereading = async {
-                let _ = self.knowledge.subscribe().wait_for(|known| known.table.is_some()).await;
+        let relisted = follower.clone();
+        let checking_rights = async {
+            let _ = self.knowledge.subscribe().wait_for(|known| known.table.is_some()).await;
+            loop {
                 let denied = self.denied_service(registry).await;
                 if let Some(error) = &denied {
                     tracing::warn!(%error, "a route has no instances, because the proxy may not read its service");
                 }
                 self.progress.send_modify(|progress| progress.is_registry_unread = denied.is_some());
-                sleep(READ_REGISTRY_EVERY).await;
-                loop {
-                    match self.read_registry(registry).await {
-                        Ok(follower) => return follower,
-                        Err(error) => {
-                            self.progress.send_modify(|progress| progress.is_registry_unread = true);
-                            self.report(error).await;
-                        }
-                    }
-                }
-            };
-            let following = async {
-                while let Some(snapshot) = follower.changed().await {
-                    learn(&self.knowledge, |known| known.snapshot = Some(snapshot));
-                }
-                None
-            };
-            let next = tokio::select! { next = rereading => next, ended = following => ended };
-            let Some(next) = next else { return };
-            follower = next;
-        }
+                sleep(LIST_REGISTRY_EVERY).await;
+                relisted.relist();
+            }
+        };
+        let following = async {
+            while let Some(snapshot) = follower.changed().await {
+                learn(&self.knowledge, |known| known.snapshot = Some(snapshot));
+            }
+        };
+        tokio::select! { () = checking_rights => {}, () = following => {} }
     }
 
     /// A follower of all services leaves out those that it may not read.
@@ -164,7 +154,8 @@ impl Following {
 
     async fn follow_table(&self, client: Client) {
         let (knowledge, tasks) = (Arc::clone(&self.knowledge), BTreeMap::new());
-        let mut leaders = Leaders { client: client.clone(), knowledge, is_strict: self.is_strict, tasks };
+        let mut leaders =
+            Leaders { client: client.clone(), knowledge, is_strict: self.is_strict, clock: uptime, tasks };
         // The elections of a saved table are followed even if the cell has no valid one.
         let Known { table, text, .. } = Known::clone(&self.knowledge.borrow());
         if let Some(table) = table.or(self.wanted.fixed_table()) {

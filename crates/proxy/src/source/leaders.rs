@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::known::{Knowledge, learn};
-use crate::term::{Term, uptime};
+use crate::term::{Term, Uptime};
 
 /// It outlasts a change of the cell's own leader.
 const TRUST: Duration = Duration::from_secs(2);
@@ -31,6 +31,7 @@ pub(super) struct Leaders {
     pub(super) client: Client,
     pub(super) knowledge: Knowledge,
     pub(super) is_strict: bool,
+    pub(super) clock: Uptime,
     pub(super) tasks: BTreeMap<String, AbortOnDropHandle<()>>,
 }
 
@@ -46,7 +47,13 @@ impl Leaders {
                 let (first, told) = oneshot::channel();
                 firsts.push(told);
                 let (election, knowledge) = (self.client.election(path), Arc::clone(&self.knowledge));
-                let follower = Follower { election, path: path.clone(), knowledge, first: Some(first) };
+                let follower = Follower {
+                    election,
+                    path: path.clone(),
+                    knowledge,
+                    clock: self.clock,
+                    first: Some(first),
+                };
                 AbortOnDropHandle::new(tokio::spawn(follower.run(self.is_strict)))
             });
         }
@@ -62,10 +69,36 @@ impl Leaders {
     }
 }
 
+/// What a strict proxy knows of one election, without its sockets.
+pub struct StrictLeader(Leaders);
+
+impl StrictLeader {
+    /// Follows the election at this path. The clock must never stand still or go back.
+    pub async fn follow(client: Client, path: &str, clock: fn() -> Duration) -> Self {
+        let mut leaders = Leaders {
+            client,
+            knowledge: Knowledge::default(),
+            is_strict: true,
+            clock,
+            tasks: BTreeMap::new(),
+        };
+        leaders.adopt(Arc::new(Table::single(Backend::Leader(path.to_owned()))), None).await;
+        StrictLeader(leaders)
+    }
+
+    /// The sequencer of the leader to which the proxy would forward now.
+    pub fn sequencer(&self) -> Option<String> {
+        let known = self.0.knowledge.borrow();
+        let term = known.terms.values().find(|term| term.is_trusted_by(self.0.clock))?;
+        term.sequencer.to_str().ok().map(str::to_owned)
+    }
+}
+
 struct Follower {
     election: Election,
     path: String,
     knowledge: Knowledge,
+    clock: Uptime,
     /// Dropped once there is a first result.
     first: Option<oneshot::Sender<()>>,
 }
@@ -94,7 +127,7 @@ impl Follower {
 
     async fn confirm(&mut self) -> Result<std::convert::Infallible, Error> {
         let (mut seen, mut term): (Option<Elected>, Option<Arc<Term>>) = (None, None);
-        let (mut usable_at, mut trusted_until) = (Duration::ZERO, Duration::ZERO);
+        let (uptime, mut usable_at, mut trusted_until) = (self.clock, Duration::ZERO, Duration::ZERO);
         loop {
             let (asked, election) = (uptime(), self.election.clone());
             let mut asking = Box::pin(election.leader());
@@ -113,7 +146,7 @@ impl Follower {
             trusted_until = asked + TRUST;
             term.iter().for_each(|term| term.trust_until(trusted_until));
             let is_usable = uptime() >= usable_at;
-            self.publish(term.clone().filter(|term| is_usable && term.is_trusted()));
+            self.publish(term.clone().filter(|term| is_usable && term.is_trusted_by(uptime)));
             self.first.take_if(|_| is_usable || term.is_none());
             sleep(CONFIRM_EVERY).await;
         }

@@ -19,6 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::following::{Following, Progress};
 use self::known::{Compiler, Known};
+pub use self::leaders::StrictLeader;
 use self::state::Saved;
 pub use self::wanted::{SourceError, SourceOptions, Wanted};
 use crate::catalog::{Catalog, Condition};

@@ -292,6 +292,11 @@ async fn the_name_chooses_among_the_certificates_of_a_folder_that_is_reloaded() 
     std::fs::write(folder.path().join("broken.pem"), "nothing").unwrap();
     assert!(running.proxy.renew_tls().is_err() && running.figures().tls_failing);
     local.connect(running.address(), b"http/1.1").await;
+    let renewed = Identity::new();
+    std::fs::copy(renewed.file("key.pem"), folder.path().join("z.key")).unwrap();
+    std::fs::copy(renewed.file("cert.pem"), folder.path().join("z.crt")).unwrap();
+    running.proxy.renew_tls().expect_err("one file is still broken");
+    renewed.connect(running.address(), b"http/1.1").await;
 }
 
 #[tokio::test]
@@ -317,5 +322,33 @@ async fn one_proxy_shows_its_certificate_to_another_and_verifies_its_host_name()
         {}
         let body = outer.client().await.get("/").await.body;
         assert_eq!(body.contains("x-forwarded-client-subject: CN=rcgen"), is_shown, "{body}");
+    }
+}
+
+/// As for Patroni, whose API has another port than PostgreSQL, and tells the primary by its status.
+#[tokio::test]
+async fn a_check_can_use_tls_another_port_and_a_host() {
+    use bramah_client::discovery::{Check, Health, Instance, Probe, probe};
+    let api = Server::start(false, async |request| {
+        let is_primary = request.uri() == "/primary" && request.headers()["host"] == "db.example";
+        let mut response = text("");
+        *response.status_mut() = if is_primary { 200 } else { 503 }.try_into().unwrap();
+        response
+    })
+    .await;
+    let identity = Identity::new();
+    let secured =
+        Running::start(Settings { tls: Some(identity.for_clients()), ..Settings::default() }, &[api.address])
+            .await;
+    let (port, closed) = (secured.address().port().to_string(), nobody().await.port());
+    let all = [("check-port", &*port), ("check-tls", "true"), ("check-host", "db.example")];
+    let check = Check { timeout_ms: 30_000, ..Check::new(Probe::Http { path: "/primary".into() }) };
+    for left_out in ["check-port", "check-tls", "check-host", ""] {
+        let mut instance = Instance::new("127.0.0.1", closed);
+        instance
+            .metadata
+            .extend(all.iter().filter(|it| it.0 != left_out).map(|it| (it.0.into(), it.1.into())));
+        let expected = if left_out.is_empty() { Health::Passing } else { Health::Critical };
+        assert_eq!(probe(&instance, &check).await.health, expected, "without {left_out}");
     }
 }

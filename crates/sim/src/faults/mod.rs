@@ -35,6 +35,7 @@ mod leader_change;
 mod loss;
 mod lost_acknowledgements;
 mod members_change;
+mod moving_traffic;
 mod one_way;
 mod overtaken_leader;
 mod partial;
@@ -166,5 +167,6 @@ fn of_cell() -> Vec<Box<dyn Fault>> {
         // Last, because `Plan::of_seed` selects them separately.
         Box::new(returning_leader::ReturningLeader),
         Box::new(ended_session::EndedSession),
+        Box::new(moving_traffic::MovingTraffic),
     ]
 }

@@ -102,6 +102,7 @@ impl Plan {
         let mut random = StdRng::seed_from_u64(seed ^ 0x706c_616e);
         let mut names = names_of(&of_cell());
         // They are not drawn at random, so that the seeds which once failed keep their faults.
+        let moving_traffic = names.pop();
         let ended_session = names.pop();
         let returning_leader = names.pop().filter(|_| seed % 8 == 5);
         // Some storms have a few frequent faults, others all of them.
@@ -134,6 +135,7 @@ impl Plan {
             32 | 47 => chosen = names_of(&disasters::all()),
             13 | 19 => chosen = of_regions(),
             45 => chosen.push("preferred leader".to_owned()),
+            6 | 18 => chosen.extend(moving_traffic),
             _ => {}
         }
         Self {

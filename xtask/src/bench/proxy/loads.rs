@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use super::{Bench, Running, datagrams, family, pinned};
+use super::{Bench, Running, datagrams, family, pinned, routes};
 use crate::processes;
 
 /// A load.
@@ -23,13 +23,18 @@ pub(super) struct Load {
     pub(super) paced: bool,
     /// Whether to send datagrams, and no HTTP.
     pub(super) udp: bool,
+    /// Whether the requests are spread over a table of [routes].
+    pub(super) routed: bool,
 }
 
+const HTTP1: Load = Load { key: "http1", grpc: false, paced: false, udp: false, routed: false };
+
 pub(super) const LOADS: &[Load] = &[
-    Load { key: "http1", grpc: false, paced: false, udp: false },
-    Load { key: "http1_paced", grpc: false, paced: true, udp: false },
-    Load { key: "grpc", grpc: true, paced: false, udp: false },
-    Load { key: "udp", grpc: false, paced: false, udp: true },
+    HTTP1,
+    Load { key: "http1_routes", routed: true, ..HTTP1 },
+    Load { key: "http1_paced", paced: true, ..HTTP1 },
+    Load { key: "grpc", grpc: true, ..HTTP1 },
+    Load { key: "udp", udp: true, ..HTTP1 },
 ];
 
 /// For wrk: how many milliseconds a connection pauses. On two cores, this is about nine tenths of the load
@@ -58,7 +63,7 @@ pub(super) struct Measured {
 pub(super) fn measure(bench: &Bench, load: &Load, proxy: &Running, seconds: u64) -> Result<Measured> {
     let run = |seconds: u64| match load.grpc {
         _ if load.udp => datagrams::load(&proxy.address, seconds),
-        false => wrk(bench, proxy, seconds, load.paced),
+        false => wrk(bench, proxy, seconds, load),
         true => h2load(bench, proxy, seconds),
     };
     run(WARMUP)?;
@@ -73,11 +78,11 @@ fn run(command: Command, bench: &Bench, seconds: u64) -> Result<String> {
     processes::output(command, &log, Duration::from_secs(seconds) + GRACE)
 }
 
-fn wrk(bench: &Bench, proxy: &Running, seconds: u64, paced: bool) -> Result<(f64, f64)> {
+fn wrk(bench: &Bench, proxy: &Running, seconds: u64, load: &Load) -> Result<(f64, f64)> {
     let mut command = pinned(&bench.other_cores, "wrk");
-    if paced {
-        let script = bench.folder().join("rest.lua");
-        fs::write(&script, DELAY_SCRIPT)?;
+    if let Some(text) = load.paced.then(|| DELAY_SCRIPT.to_owned()).or(load.routed.then(routes::script)) {
+        let script = bench.folder().join("load.lua");
+        fs::write(&script, text)?;
         command.arg("--script").arg(script);
     }
     command.args(["--threads", "1", "--connections", CONNECTIONS, "--latency"]);

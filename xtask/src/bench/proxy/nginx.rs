@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use super::super::debian;
 use super::datagrams::Echoes;
 use super::loads::Load;
-use super::{PROXY_CORE, pinned, wait_until_listening};
+use super::{PROXY_CORE, pinned, routes, wait_until_listening};
 use crate::ports::free_address;
 use crate::processes::{Output, Process};
 
@@ -91,20 +91,29 @@ pub(super) fn proxy(folder: &Path, instances: &Instances, load: &Load, address: 
         );
         return started(folder, &write_of("stream", folder, "proxy", &servers)?);
     }
-    let (listen, pass) = if load.grpc {
-        (format!("{address} http2"), "grpc_pass grpc://service;".to_owned())
-    } else {
-        let pass = "proxy_pass http://service; proxy_http_version 1.1; proxy_set_header Connection \"\";";
-        (address.to_owned(), pass.to_owned())
+    let upstream = format!("{servers} keepalive 256; keepalive_requests 1000000000;");
+    let location = |name: &str| {
+        let (pass, set) = match load.grpc {
+            true => (format!("grpc_pass grpc://{name};"), "grpc_set_header"),
+            false => (
+                format!(
+                    "proxy_pass http://{name}; proxy_http_version 1.1; proxy_set_header Connection \"\";"
+                ),
+                "proxy_set_header",
+            ),
+        };
+        format!(
+            "{pass} {set} X-Forwarded-For $proxy_add_x_forwarded_for; {set} X-Forwarded-Proto $scheme; {set} X-Forwarded-Host $http_host;"
+        )
     };
-    let forwarded = if load.grpc { "grpc_set_header" } else { "proxy_set_header" };
-    let text = format!(
-        "upstream service {{ {servers} keepalive 256; keepalive_requests 1000000000; }}\n\
-         server {{ listen {listen} backlog=4096; location / {{ {pass}\n\
-         {forwarded} X-Forwarded-For $proxy_add_x_forwarded_for;\n\
-         {forwarded} X-Forwarded-Proto $scheme;\n\
-         {forwarded} X-Forwarded-Host $http_host; }} }}\n"
-    );
+    let text = match load.routed {
+        true => routes::for_nginx(address, &upstream, location),
+        false => format!(
+            "upstream service {{ {upstream} }}\nserver {{ listen {address} {} backlog=4096; location / {{ {} }} }}\n",
+            if load.grpc { "http2" } else { "" },
+            location("service")
+        ),
+    };
     started(folder, &write(folder, "proxy", &text)?)
 }
 

@@ -39,11 +39,11 @@ impl Results {
     pub(super) fn table(&self) -> String {
         let mut lines = vec![
             format!(
-                "{:<11} {:>21} {:>7}   {:>17}   {:>17}",
+                "{:<12} {:>21} {:>7}   {:>17}   {:>17}",
                 "", "requests/s", "ratio", "p99 ms", "CPU µs/request"
             ),
             format!(
-                "{:<11} {:>10} {:>10} {:>7}   {:>8} {:>8}   {:>8} {:>8}",
+                "{:<12} {:>10} {:>10} {:>7}   {:>8} {:>8}   {:>8} {:>8}",
                 "", PEER, OURS, "", PEER, OURS, PEER, OURS
             ),
         ];
@@ -65,7 +65,7 @@ impl Results {
         let cpu = both(|measured| measured.cpu_us)?;
         let ratio = self.ratio(key)?;
         Some(format!(
-            "{key:<11} {:>10.0} {:>10.0} {ratio:>7.2}   {:>8.2} {:>8.2}   {:>8.1} {:>8.1}",
+            "{key:<12} {:>10.0} {:>10.0} {ratio:>7.2}   {:>8.2} {:>8.2}   {:>8.1} {:>8.1}",
             rate.0, rate.1, p99.0, p99.1, cpu.0, cpu.1
         ))
     }

@@ -111,10 +111,22 @@ class Keeper(Resource):
                 await self._reconcile()
                 failures = 0
             except Error as error:
-                self._failed(error)
+                if not (isinstance(error, GenerationMismatch) and await self._was_only_overwritten()):
+                    self._failed(error)
                 failures += 1
                 await self._changes.until(lambda: self._final_error, backoff(failures, 2))
         self._release()
+
+    async def _was_only_overwritten(self) -> bool:
+        """Closes the file of a registration. A successor would keep it alive."""
+        if self._recreate or not (handle := self._handle):
+            return False
+        handle.close()
+        self._handle = None
+        with contextlib.suppress(Error):
+            await self._changes.until(lambda: handle.close_result, self._router.patience(self._timeout))
+            return await read_file(self._router, self.path) is None
+        return False
 
     async def _reconcile(self) -> None:
         """Makes the file current, and waits until it may need attention again."""

@@ -236,6 +236,39 @@ async fn a_successor_is_neither_overwritten_nor_removed() {
     .await;
 }
 
+/// Guarantee R-2: the file would otherwise vanish with the only handle.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_registration_that_somebody_only_overwrites_comes_back() {
+    let cell = cell().await;
+    in_time(async {
+        let _own = cell.clients[0].registry().register("web", "a", here(1)).await.unwrap();
+        cell.clients[1].set("/services/web/a", r#"{"address":"127.0.0.1","port":2}"#).await.unwrap();
+        let mut follower = cell.clients[1].registry().follow("web").await.unwrap();
+        until(&mut follower, |known| known.get("web", "a").is_some_and(|it| it.instance.port == 1)).await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_relist_finds_what_a_changed_acl_reveals_and_reads_nothing_else() {
+    let cell = cell().await;
+    let (client, registry) = (&cell.clients[0], cell.clients[0].registry());
+    in_time(async {
+        registry.put("open", "a", &here(1)).await.unwrap();
+        registry.put("web", "a", &here(2)).await.unwrap();
+        client.set("/acl/readers", "alice").parents().await.unwrap();
+        let names = bramah_client::AclNames { read: "readers".into(), ..Default::default() };
+        client.set_acl_names("/services/web", names).await.unwrap();
+        let mut follower = registry.follow_all().await.unwrap();
+        assert!(follower.snapshot().get("web", "a").is_none());
+        client.set("/acl/readers", "*").await.unwrap();
+        follower.relist();
+        until(&mut follower, |known| known.get("web", "a").is_some()).await;
+        assert_eq!(follower.reads().instances, 2);
+    })
+    .await;
+}
+
 /// Guarantee R-2: a process that is started while its predecessor takes leave is registered, whichever comes first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_may_come_while_its_predecessor_goes() {

@@ -1,0 +1,3 @@
+//! What the other crates of Bramah need from this one. **It is unstable:** any release may change or remove any of it.
+
+pub use crate::source::StrictLeader;
