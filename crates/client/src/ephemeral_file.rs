@@ -27,6 +27,8 @@ pub(crate) struct DesiredFile<T> {
     /// What the contents mean to the owner.
     pub(crate) value: T,
     pub(crate) contents: Bytes,
+    /// If the cell has no room for these contents, no file is better than the earlier ones.
+    pub(crate) must_replace: bool,
     /// The owner does not want the file any more.
     pub(crate) ended: bool,
 }
@@ -124,6 +126,10 @@ impl<T: Clone, S: From<FileStatus> + PartialEq> Reconciler<T, S> {
                         Wake::DesiredChanged => continue,
                         Wake::FileLost(error) => error,
                     }
+                }
+                Err(error @ Error::QuotaExceeded { .. }) if desired.must_replace => {
+                    self.close(&mut file);
+                    error
                 }
                 Err(error) => error,
             };

@@ -121,6 +121,11 @@ impl State {
                 "a mirror needs {cell} in the list of cells; promote or remove it first"
             )));
         }
+        if self.is_fenced() && old.cells.iter().any(|cell| is_dropped(&cell.name)) {
+            return Err(Refusal::invalid(
+                "this restored cell must ask the cells in its list first; run `bramah cell resume`",
+            ));
+        }
         let state_in = |map: &CellMap, mount| map.mounts.iter().find(|it| it.is(mount)).map(|it| it.state);
         for mount in old.mounts.iter().chain(&new.mounts) {
             let path = &mount.path;

@@ -167,13 +167,13 @@ mod tests {
     /// Guarantee M-3.
     #[test]
     fn a_successor_of_a_cell_that_knew_others_is_fenced() {
-        let restored = |name: &str, lock_delay_ms| {
+        let restored = |name: &str, version| {
             let mut cell = Cell::newest();
+            cell.state.version = version;
             let text = "self east 0\ncell west 9 w:1\n".into();
             crate::map_change::WriteMap { text, if_generation: Some(0) }
                 .apply(&mut cell.state, &mut vec![])
                 .unwrap();
-            cell.state.delay_all_locks(lock_delay_ms, NOW_MS);
             cell.state.fence_as(name);
             cell.state.begin_history(7, NOW_MS).unwrap();
             let mut bytes = Vec::new();
@@ -181,8 +181,16 @@ mod tests {
             cell.state = State::read_snapshot(&mut &bytes[..]).unwrap();
             cell
         };
-        assert!(!restored("trial", None).state.is_fenced() && !restored("east", Some(0)).state.is_fenced());
-        let mut cell = restored("east", None);
+        assert!(!restored("trial", 6).state.is_fenced());
+        for has_served in [false, true] {
+            let mut cell = restored("east", 5);
+            if has_served {
+                cell.run(set("/f", "x")).unwrap();
+            }
+            cell.run(Command::RaiseVersion(crate::RaiseVersion { to: 6 })).unwrap();
+            assert_eq!(cell.state.is_fenced(), !has_served);
+        }
+        let mut cell = restored("east", 6);
         cell.moment.time_ms += 3_600_000;
         let session = cell.open_session();
         assert!(cell.refused(set("/f", "x")).to_string().contains("bramah cell resume"));

@@ -18,10 +18,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use lexopt::Arg::Long;
 use lexopt::ValueExt;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::loads::{LOADS, Load};
 use self::report::Results;
+use self::routes::RouteCell;
 use super::Scratch;
 use super::bramah::Bramah;
 use crate::ports::free_address;
@@ -86,7 +87,7 @@ struct Running {
     process: Process,
     address: String,
     /// The cell that has its routes.
-    _cell: Option<Process>,
+    cell: Option<RouteCell>,
 }
 
 pub(super) fn run(arguments: lexopt::Parser, program: Option<&Path>) -> Result<ExitCode> {
@@ -119,8 +120,11 @@ pub(super) fn run(arguments: lexopt::Parser, program: Option<&Path>) -> Result<E
         results.set_idle(name, idle::measure(&bench.start(name, &LOADS[0])?)?);
     }
     println!("{}", results.table());
+    let routed = plan.loads.iter().find(|load| load.routed);
+    let changes = routed.map(|load| bench.measure_changes(load, plan.seconds)).transpose()?;
     if plan.json {
         let mut object = results.json();
+        object["table_changes"] = json!(changes);
         object["peer"] = json!({ "name": PEER, "version": version });
         object["turns"] = json!(plan.turns);
         object["seconds"] = json!(plan.seconds);
@@ -136,16 +140,17 @@ impl Bench {
 
     fn start(&self, name: &str, load: &Load) -> Result<Running> {
         let address = free_address()?;
-        let cell = (name == OURS && load.routed).then(|| self.start_cell(load)).transpose()?;
+        let with_routes = || {
+            RouteCell::start(&self.bramah.program, &self.other_cores, self.instances.of(load), self.folder())
+        };
+        let cell = (name == OURS && load.routed).then(with_routes).transpose()?;
         let (mut command, log) = match name {
             PEER => (nginx::proxy(self.folder(), &self.instances, load, &address)?, "nginx-proxy.log"),
-            _ => {
-                (self.ours(load, &address, cell.as_ref().map(|(_, address)| &**address)), "bramah-proxy.log")
-            }
+            _ => (self.ours(load, &address, cell.as_ref().map(|cell| &*cell.address)), "bramah-proxy.log"),
         };
         command.env("LC_ALL", "C");
         let process = Process::start(command, &self.folder().join(log), Output::Log)?;
-        let running = Running { process, address, _cell: cell.map(|(process, _)| process) };
+        let running = Running { process, address, cell };
         if load.udp {
             datagrams::wait_until_carried(&running.address, READY_WITHIN)?;
         } else {
@@ -154,25 +159,22 @@ impl Bench {
         Ok(running)
     }
 
-    /// A cell of one replica with the routes, and its address.
-    fn start_cell(&self, load: &Load) -> Result<(Process, String)> {
-        let (clients, peers) = (free_address()?, free_address()?);
-        let mut command = pinned(&self.other_cores, &self.bramah.program);
-        command
-            .args(["server", "--cell", "bench", "--replica", "1", "--bootstrap", "--data"])
-            .arg(self.folder().join(&clients));
-        command.args([
-            "--clients-listen",
-            &clients,
-            "--peers-listen",
-            &peers,
-            "--members",
-            &format!("1={peers}/{clients}"),
-        ]);
-        let process = Process::start(command, &self.folder().join("cell.log"), Output::Log)?;
-        wait_until_listening(&process, &clients)?;
-        routes::store(&self.bramah.program, &clients, self.instances.of(load), self.folder())?;
-        Ok((process, clients))
+    /// Measures what nginx has no equal of: changes of the table under load, and a large table.
+    fn measure_changes(&self, load: &Load, seconds: u64) -> Result<Value> {
+        let proxy = self.start(OURS, load)?;
+        let cell = proxy.cell.as_ref().context("the load has no routes")?;
+        let (began, (measured, changes)) =
+            (Instant::now(), cell.changing(|| loads::measure(self, load, &proxy, seconds))?);
+        let rate = f64::from(changes) / began.elapsed().as_secs_f64();
+        let large_ms = cell.time_large_table(&proxy.address)?.as_millis();
+        println!(
+            "with {rate:.1} changes of the table per second: {:.0} requests/s, none failed",
+            measured.per_second
+        );
+        println!("a table of 10,000 routes is in use after {large_ms} ms");
+        Ok(
+            json!({ "changes_per_second": rate, "requests_per_second": measured.per_second, "large_table_ms": large_ms }),
+        )
     }
 
     /// With all features: retries, ejection of outliers, metrics and limits.
@@ -223,9 +225,9 @@ fn wait_until_listening(process: &Process, address: &str) -> Result<()> {
 }
 
 /// Sends an HTTP/1.1 request, and reads the head of the answer; the connection stays open.
-fn ask(connection: &mut TcpStream) -> Result<()> {
+fn ask(connection: &mut TcpStream, host: &str, path: &str) -> Result<()> {
     connection.set_read_timeout(Some(READY_WITHIN))?;
-    connection.write_all(b"GET / HTTP/1.1\r\nHost: bench.example\r\n\r\n")?;
+    connection.write_all(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes())?;
     let mut answer = [0; 1_024];
     let count = connection.read(&mut answer)?;
     if !answer[..count].starts_with(b"HTTP/1.1 200") {

@@ -50,13 +50,13 @@ async fn resume(client: &Client, consent: Consent, force: bool) -> Result<(Strin
     }
     let (is_fenced, (undone, silent)) = (client.is_fenced().await?, client.undone_switches().await?);
     for (cell, error) in silent {
-        let why = format!("cannot ask {cell} whether it has taken over data of this cell: {error}");
+        let why = format!("{cell} cannot show that this cell owns its data: {error}");
         if is_fenced && !force {
             return Err(Failure::refused(format!(
-                "{why}; this cell stays read-only. Repeat the command when {cell} answers, or add --force if no client can use it"
+                "{why}; this cell stays read-only. Repeat the command later, or add --force if no client uses this data in another cell"
             )));
         }
-        eprintln!("warning: {why}; repeat the command when it answers");
+        eprintln!("warning: {why}");
     }
     lines.extend(redo_switches(client, &undone, consent.dry_run).await?);
     let opened = if consent.dry_run { Vec::new() } else { client.reopen_mounts().await? };
@@ -100,7 +100,7 @@ async fn redo_switches(
     let becomes = if dry_run { "would become" } else { "is now" };
     let line = |UndoneSwitch { target, cell, .. }: &UndoneSwitch| {
         format!(
-            "{target} was switched to {cell}, and {becomes} read-only here; `bramah mirror list` says how to go on"
+            "{target} was taken over by {cell}, and {becomes} read-only here; `bramah mirror list` says how to go on"
         )
     };
     Ok(undone.iter().map(line).collect())

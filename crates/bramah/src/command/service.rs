@@ -14,6 +14,9 @@ use super::table;
 use crate::cli::{InstanceArgs, InstanceName, ServiceCommand, Shared};
 use crate::output::{Exit, Failure, Printer, until_reader_is_gone};
 
+/// All replicas of a cell at this version know of drains.
+const DRAIN_VERSION: u32 = 6;
+
 /// Runs the command.
 pub async fn run(shared: &Shared, command: ServiceCommand) -> Result<(), Failure> {
     match command {
@@ -117,6 +120,11 @@ async fn drain(
     let client = client(shared).await?;
     let registry = client.registry();
     let done = if drains {
+        if client.status().await.is_ok_and(|status| status.cell_version < DRAIN_VERSION) {
+            eprintln!(
+                "warning: replicas of the last release ignore a drain in their DNS and HTTP answers; upgrade them"
+            );
+        }
         registry.drain(service, id).await.map(|()| true)
     } else {
         registry.undrain(service, id).await

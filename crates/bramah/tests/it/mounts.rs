@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::proxy::{Proxy, until};
 use crate::support::{
     Layout, ProcessCell, Replica, assert_fails, json, look_until, run, stdout, until_success,
 };
@@ -200,6 +201,29 @@ fn a_switch_that_a_restore_has_undone_is_learned_from_the_other_cell() {
     json(&in_west(&["set", "/x/f", "last"]));
 }
 
+#[test]
+fn a_proxy_is_as_stale_as_the_mirror_of_its_service() {
+    let home = ProcessCell::start(1);
+    let (west, _replica) = start_west(&home);
+    json(&run(&[
+        "--json",
+        "--addresses",
+        &west.addresses(),
+        "service",
+        "register",
+        "web",
+        "a",
+        "--address",
+        "127.0.0.1",
+        "--port",
+        "1",
+    ]));
+    until_success(|| home.run(&["mirror", "add", "/ls/west/services"]));
+    home.json(&["mirror", "pause", "/services"]);
+    let proxy = Proxy::start(&home, &["--service", "web", "--admin", "127.0.0.1:0"]);
+    until(true, || crate::routes::figures(&proxy)["stale_seconds"].as_u64() > Some(0));
+}
+
 /// Guarantee M-3.
 #[test]
 fn a_restored_cell_grants_nothing_until_it_knows_what_is_its_own() {
@@ -213,7 +237,7 @@ fn a_restored_cell_grants_nothing_until_it_knows_what_is_its_own() {
     let restore = |old: Replica, folder: &Path| {
         drop(old);
         let mut server = west.server(1, folder);
-        Replica::spawn(server.arg("--restore-from").arg(&file).args(["--restore-lock-delay", "1s"]))
+        Replica::spawn(server.arg("--restore-from").arg(&file).args(["--restore-lock-delay", "0s"]))
     };
     let is_fenced = || stdout(&in_west(&["status"])).contains("this cell was restored, and is read-only");
 
@@ -227,6 +251,7 @@ fn a_restored_cell_grants_nothing_until_it_knows_what_is_its_own() {
     assert!(look_until(is_fenced, |is| *is));
     assert!(!in_west(&["lock", "-p", "/jobs/leader", "--timeout", "3s", "--", "true"]).status.success());
     json(&in_west(&["token", "revoke", &"1".repeat(32)]));
+    assert_fails(&in_west(&["cell", "remove", "test"]), 1, &["bramah cell resume"]);
     until_success(|| in_west(&["cell", "resume"]));
     json(&in_west(&["set", "/jobs/leader", "x"]));
     home.json(&["get", "/jobs/leader"]);
@@ -234,9 +259,38 @@ fn a_restored_cell_grants_nothing_until_it_knows_what_is_its_own() {
     drop(home.replicas);
     let _replica = restore(replica, &file.with_extension("3"));
     assert!(look_until(is_fenced, |is| *is));
-    assert_fails(&in_west(&["cell", "resume", "--timeout", "2s"]), 1, &["cannot ask test", "--force"]);
+    assert_fails(&in_west(&["cell", "resume", "--timeout", "2s"]), 1, &["test cannot show", "--force"]);
     json(&in_west(&["cell", "resume", "--force", "--timeout", "2s"]));
     json(&in_west(&["set", "/own", "x"]));
+}
+
+/// Guarantee M-3: the usual disaster, in which the source is lost, its mirror promoted, and the source restored.
+#[test]
+fn a_restored_cell_yields_to_a_promoted_mirror_also_if_that_has_passed_the_data_on() {
+    let home = ProcessCell::start(1);
+    let (west, mut replica) = start_west(&home);
+    let in_west =
+        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    let file = home.folder.path().join("backup");
+    json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
+    json(&in_west(&["set", "-p", "/x/f", "old"]));
+    json(&in_west(&["snapshot", "save", file.to_str().unwrap()]));
+    until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
+    until_success(|| home.run(&["mirror", "promote", "/x"]));
+    let restore = |old: Replica, name: &str| {
+        drop(old);
+        let replica =
+            Replica::spawn(west.server(1, &file.with_extension(name)).arg("--restore-from").arg(&file));
+        until_success(|| in_west(&["get", "/x/f"]));
+        replica
+    };
+    replica = restore(replica, "1");
+    assert_eq!(json(&in_west(&["cell", "resume"]))["undone_switches"][0]["cell"], "test");
+    assert_fails(&in_west(&["set", "/x/f", "split"]), 1, &["read-only mirror"]);
+
+    home.json(&["rm", "-r", "/x"]);
+    let _replica = restore(replica, "2");
+    assert_fails(&in_west(&["cell", "resume"]), 1, &["passed it on", "--force"]);
 }
 
 /// Guarantee I-5: version 5 would promote without delaying locks.

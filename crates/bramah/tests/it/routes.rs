@@ -43,7 +43,7 @@ fn get(address: SocketAddr, host: &str, path: &str) -> String {
     answer
 }
 
-fn figures(proxy: &Proxy) -> Value {
+pub(crate) fn figures(proxy: &Proxy) -> Value {
     serde_json::from_str(get(proxy.address("admin"), "h", "/figures").split_once("\r\n\r\n").unwrap().1)
         .unwrap()
 }
@@ -333,4 +333,43 @@ fn a_route_limits_how_long_its_client_may_read_nothing() {
     let mut client = TcpStream::connect(proxy.address("listen")).unwrap();
     client.write_all(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").unwrap();
     until(true, || ["connections_overdue", "broken_answers"].iter().any(|name| figures(&proxy)[name] == 1));
+}
+
+/// Guarantee F-7: a request goes on after an early answer, but not after the term.
+#[test]
+fn an_upload_ends_with_the_term_of_its_leader() {
+    let (cell, listener) = (ProcessCell::start(1), TcpListener::bind("127.0.0.1:0").unwrap());
+    let leader = elect(&cell, &listener.local_addr().unwrap().port().to_string());
+    let proxy = Proxy::start(&cell, &["--leader", "/db", "--admin", "127.0.0.1:0"]);
+    until(true, || get(proxy.address("admin"), "h", "/ready").contains(" 200 "));
+    let mut client = TcpStream::connect(proxy.address("listen")).unwrap();
+    client.write_all(b"POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 1000000\r\n\r\nx").unwrap();
+    let (mut server, _) = listener.accept().unwrap();
+    server.read_exact(&mut [0]).unwrap();
+    server.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").unwrap();
+    client.read_exact(&mut [0]).unwrap();
+    let reading = std::thread::spawn(move || std::io::copy(&mut server, &mut std::io::sink()));
+    leader.signal(Signal::TERM);
+    until(true, || {
+        let _ = (&client).write_all(b"x");
+        reading.is_finished()
+    });
+}
+
+#[test]
+fn a_proxy_is_stale_while_it_is_denied_its_election_and_then_finds_the_next_leader() {
+    let cell = ProcessCell::start(1);
+    let first = elect(&cell, &server("first"));
+    let proxy = Proxy::start(&cell, &["--leader", "/db", "--admin", "127.0.0.1:0"]);
+    let ask = || get(proxy.address("listen"), "h", "/");
+    until(true, || ask().contains("first: "));
+    cell.json(&["set", "-p", "/acl/readers", "alice"]);
+    cell.json(&["acl", "set", "/db", "--read", "readers"]);
+    until(true, || figures(&proxy)["stale_seconds"].as_u64() > Some(0));
+    first.signal(Signal::TERM);
+    first.wait();
+    cell.json(&["set", "/acl/readers", "*"]);
+    until(true, || ask().contains(" 503 "));
+    let _second = elect(&cell, &server("second"));
+    until(true, || ask().contains("second: ") && figures(&proxy)["stale_seconds"] == 0);
 }

@@ -269,7 +269,9 @@ impl Proposer {
     /// they came before the leader has tried to raise the version.
     fn awaits_version(&self) -> bool {
         !self.version_attempted.load(Ordering::Relaxed)
-            && self.machine.read(|state| state.history().id == 0 || state.delays_all_locks())
+            && self
+                .machine
+                .read(|state| state.history().id == 0 || state.delays_all_locks() || state.has_fence())
     }
 
     fn awaits_memory(&self) -> bool {

@@ -9,7 +9,7 @@ use super::client::Client;
 use super::mirrors::{Mirrored, change};
 use crate::error::Error;
 
-/// A switch that another cell remembers and this one does not, so that the data is writable in both.
+/// A switch that another cell remembers and this one does not. While this cell is [fenced](Client::is_fenced), a promotion counts too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct UndoneSwitch {
@@ -48,12 +48,24 @@ impl Client {
                 silent.push((cell.clone(), error));
                 None
             });
-            for EndedMirror { target, source, revision, switched } in ended.unwrap_or_default().mirrors {
-                let Some(here) = source.filter(|source| switched && source.cell == map.name) else {
+            for EndedMirror { target, source, revision, switched, promoted, gone } in
+                ended.unwrap_or_default().mirrors
+            {
+                let Some(here) =
+                    source.filter(|source| (switched || promoted && own.fenced) && source.cell == map.name)
+                else {
                     continue;
                 };
                 let here = Mirrored::from_wire(here.scope);
-                if !known.iter().any(|(scope, since)| scope.overlaps(&here) && *since >= revision) {
+                if known.iter().any(|(scope, since)| scope.overlaps(&here) && *since >= revision) {
+                    continue;
+                }
+                if gone && own.fenced {
+                    let message = format!("it took over {here}, and has since deleted that or passed it on");
+                    silent.push((cell.clone(), Error::NotFound { message }));
+                }
+                // An empty prefix may just have no keys at the moment.
+                if !gone || matches!(here, Mirrored::Keys(_)) {
                     undone.push(UndoneSwitch {
                         target: here,
                         cell: cell.clone(),

@@ -156,7 +156,14 @@ impl Registry {
     /// [`Error::NotFound`] if there is no such instance; the errors of [`Client::set`].
     pub async fn drain(&self, service: &str, id: &str) -> Result<(), Error> {
         self.client.stat(instance_path(service, id)?).await?;
-        self.client.set(drained_path(service, id)?, "").await.map(drop)
+        let marker = drained_path(service, id)?;
+        match self.client.set(&*marker, "").await {
+            // A full cell has a reserve for nodes that handles create.
+            Err(Error::QuotaExceeded { .. }) if self.client.session().is_some() => {
+                self.client.open(marker).create().await.map(drop)
+            }
+            written => written.map(drop),
+        }
     }
 
     /// Gives an instance its own weight again. Returns whether it was drained.

@@ -79,7 +79,12 @@ impl From<FileStatus> for RegistrationState {
 
 fn desired(instance: Instance) -> Result<DesiredInstance, Error> {
     let contents = instance.encode()?.into();
-    Ok(DesiredFile { value: instance, contents, ended: false })
+    Ok(DesiredFile {
+        must_replace: instance.health == Health::Critical,
+        value: instance,
+        contents,
+        ended: false,
+    })
 }
 
 impl Registration {

@@ -92,7 +92,7 @@ impl Client {
         contents: impl Into<Bytes>,
     ) -> Result<EphemeralNode, Error> {
         let (client, path) = (self.clone(), Arc::from(path.into()));
-        let first = DesiredFile { value: (), contents: contents.into(), ended: false };
+        let first = DesiredFile { value: (), contents: contents.into(), must_replace: false, ended: false };
         let (desired, receiver) = watch::channel(first);
         let (task, state) =
             Reconciler::begin(self.clone(), Arc::clone(&path), OnConflict::Recreate, receiver).await?;

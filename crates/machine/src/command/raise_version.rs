@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::version::LAPSE_VERSION;
 use crate::{Answer, History, Invalid, NEWEST_VERSION, Outcome, Refusal, State};
 
 /// Raises the cell version, beginning within this entry. The leader sends it once every member supports the
@@ -33,6 +34,9 @@ impl RaiseVersion {
     pub(crate) fn apply(self, state: &mut State) -> Outcome {
         if !self.is_known() {
             return Err(Refusal::Invalid(Invalid::UnknownRules { known: NEWEST_VERSION, to: self.to }));
+        }
+        if self.to >= LAPSE_VERSION {
+            state.lift_unenforced_fence();
         }
         state.version = state.version.max(self.to);
         state.follow_root_generation();

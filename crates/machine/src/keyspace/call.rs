@@ -128,6 +128,8 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) version: u32,
     pub(crate) mirrors: &'a Mirrors,
     pub(crate) is_fenced: bool,
+    /// A new history grants no locks yet.
+    pub(crate) delays_locks: bool,
     pub(crate) now_ms: u64,
     /// The revision of a keyspace that was not written to in this history.
     pub(crate) first_revision: i64,
@@ -137,13 +139,21 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) work_left: &'a mut usize,
 }
 
-fn writes_keys(operation: &Operation) -> bool {
-    let writes = |step: &Step| matches!(step, Step::Put(_) | Step::Delete(_));
+fn has_step(operation: &Operation, is_wanted: fn(&Step) -> bool) -> bool {
     match operation {
-        Operation::Step(step) => writes(step),
-        Operation::Txn(txn) => txn.steps().any(writes),
+        Operation::Step(step) => is_wanted(step),
+        Operation::Txn(txn) => txn.steps().any(is_wanted),
         _ => false,
     }
+}
+
+fn writes(step: &Step) -> bool {
+    matches!(step, Step::Put(_) | Step::Delete(_))
+}
+
+/// etcd's locks and elections have no call of their own in most clients. A contender puts a key that is named after its lease.
+fn joins_lock(step: &Step) -> bool {
+    matches!(step, Step::Put(Put { key, lease: Some(lease @ 1..), .. }) if key.ends_with(format!("/{lease:x}").as_bytes()))
 }
 
 impl Keyspace {
@@ -233,7 +243,8 @@ impl Keyspace {
             _ if around.is_revoked => Err(Error::InvalidToken),
             _ if self.changes_mirror(operation, around) => Err(Error::PermissionDenied),
             // The released errors have no better way to say "not now".
-            _ if around.is_fenced && writes_keys(operation) => Err(Error::TooManyRequests),
+            _ if around.is_fenced && has_step(operation, writes) => Err(Error::TooManyRequests),
+            _ if around.delays_locks && has_step(operation, joins_lock) => Err(Error::TooManyRequests),
             Operation::Import(..) => caller()?.permit_administration(),
             _ if self.is_importing() => Err(Error::Importing),
             Operation::Auth(_) | Operation::Alarm(..) => caller()?.permit_administration(),

@@ -314,9 +314,7 @@ impl State {
                 self.atomically(events, |state, events| state.prepare_place(top, usage, events))?;
             }
             (Scope::Keys(_), Scope::Keys(prefix)) => {
-                let store = self.keyspace.store();
-                let is_used = store.scan(&range_of(prefix), store.revision()).flatten().next().is_some();
-                if is_used || self.keyspace.is_importing() {
+                if self.has_any_of(target) || self.keyspace.is_importing() {
                     return refuse(format!(
                         "{target} has keys in this cell; delete them, or use another prefix"
                     ));
@@ -397,7 +395,7 @@ fn paused(mirror: Mirror, pause: Pause) -> Mirror {
             "it is paused, because this cell was restored; continue with `bramah mirror resume`".to_owned()
         }
         Pause::Rejoin => format!(
-            "it was switched to the cell {}, and has been writable in both since; see `bramah mirror diff`, and then discard the \
+            "the cell {} has taken it over, and this cell had forgotten that; see `bramah mirror diff`, and then discard the \
              data here with `bramah mirror resume`, or keep it with `bramah mirror promote`",
             mirror.cell
         ),

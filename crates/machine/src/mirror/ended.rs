@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::item::append;
+use super::item::{append, range_of};
 use crate::mirror_table::{Mirror, Scope};
 use crate::version::LAPSE_VERSION;
 use crate::{Path, Principal, State};
@@ -27,15 +27,19 @@ pub struct EndedMirror {
     /// After a switch, the last revision of the source, and otherwise that of this cell. Promotions pass the revision of the
     /// source, so a later end of the same data has at least the same number.
     pub revision: u64,
-    /// Whether a switch has ended it.
-    pub is_switched: bool,
+    /// How it has ended.
+    pub end: End,
 }
 
-/// How a mirror ends.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
-    Switch,
+/// How a mirror ends. The order is part of the durable format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum End {
+    /// Its data became writable, whatever its source did.
     Promotion,
+    /// Its data became writable, and its source read-only.
+    Switch,
+    /// Its data was deleted.
     Removal,
 }
 
@@ -46,16 +50,23 @@ impl State {
         self.administers(principal).then(|| self.current_ends().collect())
     }
 
-    /// Whether a switch has given this cell data of the cell with this name.
+    /// Whether a switch or a promotion has given this cell data of the cell with this name. It may have passed that on since.
     pub fn has_taken_over_from(&self, cell: &str) -> bool {
-        self.current_ends().any(|ended| ended.is_switched && ended.cell == cell)
+        self.current_ends().any(|ended| ended.end != End::Removal && ended.cell == cell)
+    }
+
+    /// Whether this cell has a node or key in the scope.
+    pub fn has_any_of(&self, scope: &Scope) -> bool {
+        let store = self.keyspace.store();
+        match scope {
+            Scope::Tree(top) => self.node(top).is_some(),
+            Scope::Keys(prefix) => store.scan(&range_of(prefix), store.revision()).flatten().next().is_some(),
+        }
     }
 
     fn current_ends(&self) -> impl Iterator<Item = EndedMirror> {
         let is_current = |ended: &EndedMirror| {
-            let is_deleted = matches!(&ended.target, Scope::Tree(top) if self.node(top).is_none());
-            !(ended.is_switched && is_deleted)
-                && self.mirrors().all(|it| it.cell != ended.cell || !it.target.overlaps(&ended.target))
+            self.mirrors().all(|it| it.cell != ended.cell || !it.target.overlaps(&ended.target))
         };
         self.ended_records().map(|(_, ended)| ended).filter(is_current)
     }
@@ -68,18 +79,17 @@ impl State {
             .filter_map(move |path| Some((path, read(path)?)))
     }
 
-    /// Replaces the records that overlap the mirror. Those of other cells stay as long as the data does.
+    /// Replaces the records of the same source that overlap the mirror.
     pub(super) fn record_end(&mut self, mirror: Mirror, end: End) {
         if self.version < LAPSE_VERSION {
             return;
         }
         let Mirror { id, target, cell, source, revision, .. } = mirror;
-        let is_switched = end == End::Switch;
-        let revision = revision.filter(|_| is_switched).unwrap_or(self.revision_of(&target));
-        let (mut dropped, kept): (Vec<_>, Vec<_>) =
-            self.ended_records().map(|(path, ended)| (path.clone(), ended)).partition(|(_, ended)| {
-                ended.target.overlaps(&target) && (ended.cell == cell || end == End::Removal)
-            });
+        let revision = revision.filter(|_| end == End::Switch).unwrap_or(self.revision_of(&target));
+        let (mut dropped, kept): (Vec<_>, Vec<_>) = self
+            .ended_records()
+            .map(|(path, ended)| (path.clone(), ended))
+            .partition(|(_, ended)| ended.target.overlaps(&target) && ended.cell == cell);
         if kept.len() >= MAX_RECORDS {
             dropped.extend(kept.into_iter().min_by_key(|(_, ended)| ended.revision));
         }
@@ -87,7 +97,7 @@ impl State {
             self.tree.nodes.remove(&path);
         }
         let mut encoded = Vec::new();
-        append(&EndedMirror { target, cell, source, revision, is_switched }, &mut encoded);
+        append(&EndedMirror { target, cell, source, revision, end }, &mut encoded);
         self.write_internal(Path::internal(&format!("{RECORDS}{id}")), encoded.into());
     }
 }

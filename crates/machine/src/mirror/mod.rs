@@ -19,7 +19,7 @@ mod tests;
 pub use crate::mirror_table::{Mirror, Pause, Scope, SourcePast, Upstream};
 pub use checksums::MAX_BUCKETS;
 pub use command::{Action, MirrorCommand, Position};
-pub use ended::EndedMirror;
+pub use ended::{End, EndedMirror};
 pub(crate) use item::malformed;
 pub use item::{Difference, Item, Purpose};
 pub(crate) use pieces::MAX_PIECE_BYTES;

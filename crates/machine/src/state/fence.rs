@@ -20,24 +20,34 @@ pub struct LiftFence;
 
 #[doc(hidden)]
 impl State {
-    /// Sets the fence of a new cell with this name, if it succeeds a cell that knew others. A copy under another name succeeds
-    /// nobody. Call [`State::delay_all_locks`] first: an operator who waives that delay knows that there is no other owner.
+    /// Sets the fence of a new cell with this name, if it succeeds a cell that knew others. A copy under another name succeeds nobody.
     pub fn fence_as(&mut self, name: &str) {
         self.lift_fence();
-        let is_successor = self.cell_map.name == name && !self.cell_map.cells.is_empty();
-        if is_successor && self.delays_all_locks() && !planted::is(Bug::RestoreUnfenced) {
+        if self.cell_map.name == name && !self.cell_map.cells.is_empty() && !planted::is(Bug::RestoreUnfenced)
+        {
             self.write_internal(Path::internal(FENCE), Bytes::new());
         }
     }
 
     /// Whether the cell has a fence, which takes effect with cell version 6.
     pub fn has_fence(&self) -> bool {
+        // Most cells list no other, and save the look-up.
         !self.cell_map.cells.is_empty() && self.node(&Path::internal(FENCE)).is_some()
     }
 
     /// Whether the cell refuses to change data that another cell could own.
     pub fn is_fenced(&self) -> bool {
         self.has_fence() && self.version >= LAPSE_VERSION
+    }
+
+    /// A restored cell that has already served under older rules must not stop serving because it is upgraded.
+    pub(crate) fn lift_unenforced_fence(&mut self) {
+        let restored_at = self.node(&Path::root()).map_or(0, |root| root.content_generation);
+        if !self.is_fenced()
+            && self.revision().max(self.keyspace.store().revision().unsigned_abs()) > restored_at
+        {
+            self.lift_fence();
+        }
     }
 
     pub(crate) fn lift_fence(&mut self) {

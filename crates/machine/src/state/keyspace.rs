@@ -6,6 +6,7 @@ use crate::keyspace::{
     ACL, Access, Call, DEFAULT_QUOTA_BYTES, Effects, Error, Keyspace, SINCE_VERSION, Surroundings, Token,
 };
 use crate::reply::{Renewal, Reply};
+use crate::version::LAPSE_VERSION;
 use crate::{Path, Refusal};
 
 impl State {
@@ -86,6 +87,7 @@ impl State {
             acls_allow: self.acls_open_keyspace(principal),
             mirrors: &self.mirrors,
             is_fenced: self.is_fenced(),
+            delays_locks: self.version >= LAPSE_VERSION && self.delays_all_locks(),
             now_ms: self.time_ms,
             first_revision: self.tree.first_generation as i64,
             quota_bytes: self.keyspace_quota(),

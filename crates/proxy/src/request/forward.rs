@@ -1,5 +1,6 @@
 //! Forwarding a request: picks an instance, sends the request, and retries if that is safe and the budget allows it.
 
+use std::fmt::Display;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -73,7 +74,8 @@ pub(crate) async fn forward(
         let (directory, avoid) =
             failures.as_ref().map_or((directory, &[][..]), |it| (it.directory, &it.tried));
         let picked = again.take().map_or_else(|| directory.pick(now, plan.key, avoid), Ok);
-        let (call, endpoint) = picked.map_err(|error| no_instance(&client.worker, error))?;
+        let (call, endpoint) =
+            picked.map_err(|error| no_instance(&client.worker, directory.explain(error)))?;
         in_flight.sent_to(&endpoint);
         let mut active_call = ActiveCall::new(call, Arc::clone(&endpoint), Arc::clone(&client.worker));
         let sent = {
@@ -119,7 +121,7 @@ pub(crate) fn is_retry_free(worker: &Worker, directory: &Directory, tried: &[Arc
         && directory.has_untried(tried)
 }
 
-fn no_instance(worker: &Worker, error: PickError) -> ErrorResponse {
+fn no_instance(worker: &Worker, error: impl Display) -> ErrorResponse {
     worker.counts().no_instance.fetch_add(1, Relaxed);
     worker.failure_log.report(worker.clock().now(), None, error);
     ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, UNREACHABLE).retry_later()
@@ -155,6 +157,9 @@ async fn try_once(
         head
     });
     let head = with_sequencer.as_deref().unwrap_or(head);
+    if let Some(body) = body {
+        body.lock().cut_by(endpoint.cut(), endpoint.term.clone());
+    }
     let mut ends = begun + plan.limit;
     if let Some(each) = plan.route.times.each_try.filter(|_| plan.idempotent) {
         ends = ends.min(Instant::now() + each);
@@ -163,7 +168,7 @@ async fn try_once(
         Either::Left(Box::pin(endpoint.send_http2(worker, head, body)))
     } else {
         let request = RequestHead { head, forwarded: &plan.forwarded, interim: plan.interim };
-        Either::Right(endpoint.send_http1(worker, now, request, body))
+        Either::Right(endpoint.send_http1(worker, now, request, body, plan.route.times.stream_idle))
     });
     let mut timer = worker.timers.until(ends);
     loop {

@@ -133,7 +133,7 @@ async fn connect(worker: &Arc<Worker>, directory: &Directory, ends: Ends) -> Opt
             Ok(picked) => picked,
             Err(why) => {
                 worker.counts().no_instance.fetch_add(1, Relaxed);
-                worker.failure_log.report(now, None, why);
+                worker.failure_log.report(now, None, directory.explain(why));
                 return None;
             }
         };

@@ -7,14 +7,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bramah_client::discovery::{Follower, Registry};
-use bramah_client::{Client, ClientBuilder, Error, SessionState};
+use bramah_client::{Client, ClientBuilder, Error, MirrorState, Mirrored, SessionState};
 use bramah_routes::{Backend, DIRECTORY, Table, from_stored};
 use futures_util::FutureExt;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::known::{Knowledge, Known, learn};
+use super::known::{CONFIRM_EVERY, Confirmations, Knowledge, Known, learn};
 use super::leaders::Leaders;
 use super::state::{self, Saved};
 use super::wanted::{SourceError, Wanted};
@@ -27,10 +27,9 @@ const TICK: Duration = Duration::from_millis(250);
 /// How often an unchanged state file is marked as current.
 const TOUCH_EVERY: Duration = Duration::from_secs(5);
 
-/// A client gets no events for what it may not read, and none when an ACL's file changes. So the table and the registry are also
-/// checked at these intervals.
-const CHECK_TABLE_EVERY: Duration = Duration::from_secs(2);
+/// For the same reason as [`CONFIRM_EVERY`].
 const LIST_REGISTRY_EVERY: Duration = Duration::from_secs(30);
+const CHECK_MIRRORS_EVERY: Duration = Duration::from_secs(5);
 /// For how many services without instances the cause is looked for.
 const MAX_EXPLAINED: usize = 100;
 
@@ -46,8 +45,9 @@ pub(super) struct Progress {
     pub(super) refusal: Option<SourceError>,
     /// It has written the state file, or tried to.
     pub(super) has_saved: bool,
-    is_table_unread: bool,
     is_registry_unread: bool,
+    /// The age of the oldest mirror that has a part of what is known, and does not follow its source.
+    mirror_age: Duration,
 }
 
 pub(super) struct Following {
@@ -57,6 +57,7 @@ pub(super) struct Following {
     pub(super) all_services: bool,
     pub(super) state_file: Option<PathBuf>,
     pub(super) knowledge: Knowledge,
+    pub(super) confirmations: Confirmations,
     pub(super) condition: Arc<Condition>,
     pub(super) progress: watch::Sender<Progress>,
 }
@@ -75,7 +76,11 @@ impl Following {
         });
         let registry = client.registry();
         let first = self.persist(|| self.read_registry(&registry)).await;
-        tokio::join!(self.follow_registry(&registry, first), self.follow_table(client.clone()));
+        tokio::join!(
+            self.follow_registry(&registry, first),
+            self.follow_table(client.clone()),
+            self.check_mirrors(&client)
+        );
     }
 
     /// A new follower, whose snapshot is in use. `None` if the proxy needs no services.
@@ -132,6 +137,44 @@ impl Following {
         None
     }
 
+    /// A mirror answers even if it is out of date.
+    async fn check_mirrors(&self, client: &Client) {
+        let mut told = BTreeSet::new();
+        loop {
+            let mut paths = self.confirmations.paths();
+            let known = Arc::clone(&self.knowledge.borrow());
+            let backends = || known.table.iter().flat_map(|table| table.backends());
+            paths.extend(backends().filter_map(|it| {
+                if let Backend::Service { service, .. } = it {
+                    Some(format!("/services/{service}"))
+                } else {
+                    None
+                }
+            }));
+            let mirrors = client.mirrors().await.unwrap_or_default();
+            let around = |path: &str| {
+                mirrors.iter().find(|it| matches!(&it.target, Mirrored::Tree(top) if std::path::Path::new(path).starts_with(top)))
+            };
+            let behind =
+                paths.iter().filter_map(|path| around(path)).filter(|it| it.state != MirrorState::Following);
+            let age = Duration::from_millis(behind.map(|it| it.age_ms).max().unwrap_or(0));
+            self.progress.send_modify(|progress| progress.mirror_age = age);
+            for backend in backends() {
+                if let Backend::Leader(path) = backend
+                    && let Some(mirror) = around(path)
+                    && told.insert(path.clone())
+                {
+                    tracing::warn!(
+                        election = path,
+                        "a mirror has no locks, and so no leader; name the election in its source, below /ls/{}",
+                        mirror.cell
+                    );
+                }
+            }
+            sleep(CHECK_MIRRORS_EVERY).await;
+        }
+    }
+
     /// Repeats a call until it succeeds.
     async fn persist<T, F: Future<Output = Result<T, Error>>>(&self, call: impl Fn() -> F) -> T {
         loop {
@@ -154,8 +197,14 @@ impl Following {
 
     async fn follow_table(&self, client: Client) {
         let (knowledge, tasks) = (Arc::clone(&self.knowledge), BTreeMap::new());
-        let mut leaders =
-            Leaders { client: client.clone(), knowledge, is_strict: self.is_strict, clock: uptime, tasks };
+        let mut leaders = Leaders {
+            client: client.clone(),
+            knowledge,
+            is_strict: self.is_strict,
+            clock: uptime,
+            confirmations: self.confirmations.clone(),
+            tasks,
+        };
         // The elections of a saved table are followed even if the cell has no valid one.
         let Known { table, text, .. } = Known::clone(&self.knowledge.borrow());
         if let Some(table) = table.or(self.wanted.fixed_table()) {
@@ -167,7 +216,6 @@ impl Following {
         };
         loop {
             let Err(error) = self.watch_table(&client, name, &mut leaders).await;
-            self.progress.send_modify(|progress| progress.is_table_unread = true);
             self.report(error).await;
         }
     }
@@ -190,6 +238,7 @@ impl Following {
                 }
                 Err(error) => return Err(error),
             };
+            self.confirmations.note(&path);
             self.condition.is_table_invalid.store(read.is_err(), Relaxed);
             let refusal = match read {
                 Ok((table, text)) => {
@@ -202,14 +251,14 @@ impl Following {
             if let Some(error) = refusal.as_ref().filter(|_| self.knowledge.borrow().table.is_some()) {
                 tracing::warn!(%error, "keeping the previous routes");
             }
-            self.progress
-                .send_modify(|it| (it.is_live, it.is_table_unread, it.refusal) = (true, false, refusal));
-            while timeout(CHECK_TABLE_EVERY, watch.next()).await.ok().transpose()?.is_none() {
+            self.progress.send_modify(|it| (it.is_live, it.refusal) = (true, refusal));
+            while timeout(CONFIRM_EVERY, watch.next()).await.ok().transpose()?.is_none() {
                 match client.stat(&*path).await {
                     Ok(stat) if Some(stat.modified_revision) == revision => {}
                     Err(Error::NotFound { .. }) if revision.is_none() => {}
                     _ => break,
                 }
+                self.confirmations.note(&path);
             }
             while watch.next().now_or_never().transpose()?.is_some() {}
         }
@@ -224,15 +273,19 @@ impl Following {
             let session = progress.client.as_ref().and_then(Client::session);
             let is_current = session.is_some_and(|it| it.connected && it.state == SessionState::Healthy)
                 && progress.is_live
-                && !(progress.is_table_unread || progress.is_registry_unread)
+                && !progress.is_registry_unread
                 && progress.follower.as_ref().is_none_or(|follower| follower.trouble().is_none());
             if is_current {
                 confirmed = (Instant::now(), Duration::ZERO);
             }
-            self.condition.stale_seconds.store((confirmed.0.elapsed() + confirmed.1).as_secs(), Relaxed);
+            let of_parts = self.confirmations.overdue().unwrap_or_default().max(progress.mirror_age);
+            self.condition
+                .stale_seconds
+                .store((confirmed.0.elapsed() + confirmed.1).max(of_parts).as_secs(), Relaxed);
             let has_changed = !Arc::ptr_eq(&known, &saved);
-            let is_due =
-                is_current && known.table.is_some() && (has_changed || touched.elapsed() >= TOUCH_EVERY);
+            let is_due = is_current
+                && known.table.is_some()
+                && (has_changed || of_parts.is_zero() && touched.elapsed() >= TOUCH_EVERY);
             let began = Instant::now();
             if let Some(path) = self.state_file.clone().filter(|_| is_due) {
                 let contents = has_changed.then(|| Arc::clone(&known));

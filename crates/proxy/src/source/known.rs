@@ -2,14 +2,20 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bramah_client::discovery::{Instance, Instances, Snapshot};
 use bramah_routes::{Backend, Table, host_and_port};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::catalog::Catalog;
 use crate::registry::{Lister, ResolvedNames, name_of, upstreams_of};
 use crate::term::Term;
 use crate::upstream::directory::{Listed, Upstreams};
+
+/// A client gets no events for what it may not read, and none when an ACL's file changes. So tables and elections are also read this often.
+pub(super) const CONFIRM_EVERY: Duration = Duration::from_secs(2);
 
 /// The last that the cell has told, or what was saved of it.
 #[derive(Clone, Debug, Default)]
@@ -119,6 +125,29 @@ impl Lister for Compiler {
         }
         *self = Compiler { last: Catalog { table, lists }, inputs, names: names.clone() };
         self.last.clone()
+    }
+}
+
+/// When the cell last answered for each part of the knowledge that may come from a cell of its own: the table, and each election.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Confirmations(Arc<Mutex<BTreeMap<String, Instant>>>);
+
+impl Confirmations {
+    pub(super) fn note(&self, path: &str) {
+        self.0.lock().insert(path.to_owned(), Instant::now());
+    }
+
+    pub(super) fn forget(&self, path: &str) {
+        self.0.lock().remove(path);
+    }
+
+    /// The age of the oldest one, if its next is overdue.
+    pub(super) fn overdue(&self) -> Option<Duration> {
+        self.0.lock().values().min().map(Instant::elapsed).filter(|age| *age > 2 * CONFIRM_EVERY)
+    }
+
+    pub(super) fn paths(&self) -> Vec<String> {
+        self.0.lock().keys().cloned().collect()
     }
 }
 

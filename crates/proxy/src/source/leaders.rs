@@ -10,18 +10,22 @@ use std::time::Duration;
 
 use bramah_client::{Client, Elected, Election, Error};
 use bramah_routes::{Backend, Table, host_and_port};
+use futures_util::{FutureExt, StreamExt, stream};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::known::{Knowledge, learn};
+use super::known::{CONFIRM_EVERY, Confirmations, Knowledge, learn};
 use crate::term::{Term, Uptime};
 
 /// It outlasts a change of the cell's own leader.
 const TRUST: Duration = Duration::from_secs(2);
 /// The same, with a margin for a clock that runs faster than another proxy's.
 const HAND_OVER: Duration = Duration::from_millis(2_100);
-const CONFIRM_EVERY: Duration = Duration::from_millis(200);
+/// A strict proxy does not wait for one answer before it asks again, because a distant cell takes much of [`TRUST`] for each.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+/// Older questions could not renew the trust.
+const MAX_QUESTIONS: usize = 10;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long a new table waits for the leaders of its new elections.
 const FIRST_ANSWER_LIMIT: Duration = Duration::from_secs(4);
@@ -32,6 +36,7 @@ pub(super) struct Leaders {
     pub(super) knowledge: Knowledge,
     pub(super) is_strict: bool,
     pub(super) clock: Uptime,
+    pub(super) confirmations: Confirmations,
     pub(super) tasks: BTreeMap<String, AbortOnDropHandle<()>>,
 }
 
@@ -52,6 +57,7 @@ impl Leaders {
                     path: path.clone(),
                     knowledge,
                     clock: self.clock,
+                    confirmations: self.confirmations.clone(),
                     first: Some(first),
                 };
                 AbortOnDropHandle::new(tokio::spawn(follower.run(self.is_strict)))
@@ -80,6 +86,7 @@ impl StrictLeader {
             knowledge: Knowledge::default(),
             is_strict: true,
             clock,
+            confirmations: Confirmations::default(),
             tasks: BTreeMap::new(),
         };
         leaders.adopt(Arc::new(Table::single(Backend::Leader(path.to_owned()))), None).await;
@@ -99,12 +106,20 @@ struct Follower {
     path: String,
     knowledge: Knowledge,
     clock: Uptime,
+    confirmations: Confirmations,
     /// Dropped once there is a first result.
     first: Option<oneshot::Sender<()>>,
 }
 
+impl Drop for Follower {
+    fn drop(&mut self) {
+        self.confirmations.forget(&self.path);
+    }
+}
+
 impl Follower {
     async fn run(mut self, is_strict: bool) {
+        self.confirmations.note(&self.path);
         let mut told = String::new();
         loop {
             let Err(error) = if is_strict { self.confirm().await } else { self.observe().await };
@@ -117,10 +132,16 @@ impl Follower {
     }
 
     async fn observe(&mut self) -> Result<std::convert::Infallible, Error> {
-        let mut observer = self.election.observe().await?;
+        let (mut observer, mut seen) = (self.election.observe().await?, None);
         loop {
-            let term = observer.next().await?.and_then(|leader| self.term_of(&leader));
-            self.publish(term.map(Arc::new));
+            // Events only make it ask sooner.
+            let _ = timeout(CONFIRM_EVERY, observer.next()).await.ok().transpose()?;
+            let leader = self.election.leader().await?;
+            self.confirmations.note(&self.path);
+            if seen.as_ref() != Some(&leader) {
+                self.publish(leader.as_ref().and_then(|leader| self.term_of(leader)).map(Arc::new));
+                seen = Some(leader);
+            }
             self.first = None;
         }
     }
@@ -128,17 +149,24 @@ impl Follower {
     async fn confirm(&mut self) -> Result<std::convert::Infallible, Error> {
         let (mut seen, mut term): (Option<Elected>, Option<Arc<Term>>) = (None, None);
         let (uptime, mut usable_at, mut trusted_until) = (self.clock, Duration::ZERO, Duration::ZERO);
+        let ask = |(election, pause): (Election, Duration)| async move {
+            sleep(pause).await;
+            let next = (election.clone(), ASK_EVERY);
+            Some((async move { (uptime(), election.leader().await) }.boxed(), next))
+        };
+        let mut answers =
+            stream::unfold((self.election.clone(), Duration::ZERO), ask).buffered(MAX_QUESTIONS).boxed();
         loop {
-            let (asked, election) = (uptime(), self.election.clone());
-            let mut asking = Box::pin(election.leader());
-            let answer = match timeout(trusted_until.saturating_sub(asked), &mut asking).await {
-                Ok(answer) => answer,
+            let next = match timeout(trusted_until.saturating_sub(uptime()), answers.next()).await {
+                Ok(next) => next,
                 Err(_) => {
                     self.publish(None);
-                    asking.await
+                    answers.next().await
                 }
             };
+            let Some((asked, answer)) = next else { continue };
             let leader = answer.inspect_err(|_| self.publish(None))?;
+            self.confirmations.note(&self.path);
             if leader != seen {
                 term = leader.as_ref().and_then(|leader| self.term_of(leader)).map(Arc::new);
                 (seen, usable_at) = (leader, uptime() + HAND_OVER);
@@ -148,7 +176,6 @@ impl Follower {
             let is_usable = uptime() >= usable_at;
             self.publish(term.clone().filter(|term| is_usable && term.is_trusted_by(uptime)));
             self.first.take_if(|_| is_usable || term.is_none());
-            sleep(CONFIRM_EVERY).await;
         }
     }
 

@@ -103,6 +103,7 @@ impl Source {
             all_services,
             state_file,
             knowledge: Arc::new(knowledge),
+            confirmations: Default::default(),
             condition: Arc::clone(&condition),
             progress,
         };

@@ -57,7 +57,7 @@ impl Saved {
         Known { table: None, text: self.table, snapshot: Some(Arc::new(snapshot)), terms: terms.collect() }
     }
 
-    /// The contents of a file with their age. `None` if it does not exist.
+    /// The contents of a file with their age, which a clock that was set back does not make 0. `None` if it does not exist.
     pub(super) fn read(path: &Path) -> io::Result<Option<(Saved, Duration)>> {
         let bytes = match fs::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -65,7 +65,7 @@ impl Saved {
         };
         Ok(Some((
             serde_json::from_slice(&bytes)?,
-            fs::metadata(path)?.modified()?.elapsed().unwrap_or_default(),
+            fs::metadata(path)?.modified()?.elapsed().unwrap_or_else(|ahead| ahead.duration()),
         )))
     }
 

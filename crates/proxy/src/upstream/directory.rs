@@ -193,6 +193,15 @@ impl Directory {
         Err(PickError::NoInstances)
     }
 
+    /// Why a pick has failed, for the log.
+    pub(crate) fn explain(&self, error: PickError) -> String {
+        let name = if self.name.is_empty() { "the proxy's target" } else { &self.name };
+        match error {
+            PickError::NoInstances => format!("{name} has no instance, or no leader"),
+            error => format!("{name}: {error}"),
+        }
+    }
+
     /// An ejected instance may have recovered, so it is better than one that has just failed this request.
     fn untried(&self, now: Time, avoid: &[&str]) -> Option<Call> {
         let listed = Arc::clone(&self.listed.lock());

@@ -233,6 +233,7 @@ impl Endpoint {
         now: Time,
         request: RequestHead<'_>,
         body: Option<&SharedBody>,
+        stall: Duration,
     ) -> Result<Response<UpstreamBody>, SendError> {
         for _ in 0..MOST_CLOSED {
             let waiting = self.idle_http1(worker, now);
@@ -241,7 +242,6 @@ impl Endpoint {
                 Some(connection) => connection,
                 None => Box::pin(self.connect_http1(worker)).await.map_err(SendError::Unsent)?,
             };
-            let stall = worker.shared.settings.times.stream_idle;
             match connection.send(request, body, stall).await {
                 Ok(answer) => return Ok(answer.map(UpstreamBody::Http1)),
                 Err(http1::Error::Unsent(_)) if body.is_none_or(|body| body.lock().can_replay()) => {}

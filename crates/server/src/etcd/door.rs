@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use bramah_etcd::{Code, Method, Status};
 use bramah_machine::State;
+use bramah_machine::internal::FENCED;
 use bramah_machine::keyspace::{Error, Token};
+use bramah_machine::mirror::Scope;
 use http::HeaderMap;
 use tokio::time::timeout;
 
@@ -19,6 +21,14 @@ const LEADER_LIMIT: Duration = Duration::from_secs(1);
 const DENIED_BY_ACL: Status = Status::of(
     Code::PermissionDenied,
     "etcdserver: permission denied: this cell uses ACLs, and /acl/etcd does not list the caller",
+);
+const DENIED_BY_MIRROR_OR_ACL: Status = Status::of(
+    Code::PermissionDenied,
+    "etcdserver: permission denied: the key is in a read-only mirror, or /acl/etcd does not list the caller",
+);
+const LOCKS_DELAYED: Status = Status::of(
+    Code::Unavailable,
+    "etcdserver: this cell was restored, and grants no locks until its lock-delay is over",
 );
 
 impl Etcd {
@@ -62,11 +72,22 @@ impl Etcd {
 
     /// Names the cause of a refusal that etcd does not have.
     pub(super) fn explained(&self, status: Status) -> Status {
-        let is_of_acl = |state: &State| !state.keyspace().auth().is_enabled() && !state.keyspace_is_open();
-        match status.code == Code::PermissionDenied && self.front.cell.read(is_of_acl) {
-            true if status == Error::PermissionDenied.into() => DENIED_BY_ACL,
-            _ => status,
+        let is_denied = status == Error::PermissionDenied.into();
+        if !is_denied && status != Error::TooManyRequests.into() {
+            return status;
         }
+        let cause = |state: &State| match is_denied {
+            true if state.keyspace().auth().is_enabled() || state.keyspace_is_open() => None,
+            true if state.mirrors().any(|it| matches!(it.target, Scope::Keys(_))) => {
+                Some(DENIED_BY_MIRROR_OR_ACL)
+            }
+            true => Some(DENIED_BY_ACL),
+            false if state.is_fenced() => {
+                Some(Status::new(Code::Unavailable, format_args!("etcdserver: {FENCED}")))
+            }
+            false => state.delays_all_locks().then_some(LOCKS_DELAYED),
+        };
+        self.front.cell.read(cause).unwrap_or(status)
     }
 }
 

@@ -4,7 +4,6 @@
 
 use bramah_cell::{ChangeError, Outage, ProposeError};
 use bramah_etcd::{Code, Status};
-use bramah_machine::internal::FENCED;
 use bramah_machine::keyspace::Error;
 use bramah_wire::v1::{self, failure};
 
@@ -35,10 +34,6 @@ pub(super) fn of_barrier(failure: &v1::Failure) -> Status {
 /// closes them.
 pub(super) fn of_outage(outage: Outage) -> Status {
     Status::new(Code::Unavailable, format_args!("etcdserver: {}", outage_failure(outage).message))
-}
-
-pub(super) fn fenced() -> Status {
-    Status::new(Code::FailedPrecondition, format_args!("etcdserver: {FENCED}"))
 }
 
 pub(super) fn of_change(error: &ChangeError) -> Status {

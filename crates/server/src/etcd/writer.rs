@@ -239,12 +239,7 @@ impl Writer {
             if let (Some(audited), Ok(applied)) = (audited, &result) {
                 audited.report(&self.front.observer, applied);
             }
-            let _ = reply.send(match result {
-                Err(Error::TooManyRequests) if self.front.cell.read(State::is_fenced) => {
-                    Err(failures::fenced())
-                }
-                result => Ok(result),
-            });
+            let _ = reply.send(Ok(result));
         }
     }
 

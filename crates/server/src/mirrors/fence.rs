@@ -83,7 +83,7 @@ impl Mirrors {
         let request = ListRequest { other_cell: own.name.clone(), ..ListRequest::default() };
         let list = MirrorsClient::new(connection).list(request).await.map_err(from_status)?;
         match list.into_inner().has_taken_over {
-            true => Err(invalid("a switch has given it data of this cell")),
+            true => Err(invalid("it has taken over data of this cell")),
             false => Ok(()),
         }
     }

@@ -28,7 +28,9 @@ impl Front {
         let ended = view.ended_mirrors(&caller.principal);
         Ok(MirrorList {
             mirrors: visible.into_iter().map(|mirror| self.mirror_status(mirror)).collect(),
-            ended: ended.map(|all| EndedMirrors { mirrors: all.iter().map(messages::ended).collect() }),
+            ended: ended.map(|all| EndedMirrors {
+                mirrors: all.iter().map(|it| messages::ended(it, !view.has_any_of(&it.target))).collect(),
+            }),
             has_taken_over: view.has_taken_over_from(other_cell),
             fenced: view.is_fenced(),
         })

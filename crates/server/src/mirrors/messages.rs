@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use bramah_machine::mirror::{EndedMirror, MAX_SCOPE_BYTES, Mirror, Pause, Scope, SourceError};
+use bramah_machine::mirror::{End, EndedMirror, MAX_SCOPE_BYTES, Mirror, Pause, Scope, SourceError};
 use bramah_machine::{Path, QuotaKind, Refusal};
 use bramah_wire::mirrors as wire;
 use bramah_wire::v1::Failure;
@@ -61,13 +61,16 @@ pub(super) fn status(mirror: &Mirror, now: Now) -> wire::MirrorStatus {
 }
 
 pub(super) fn ended(
-    EndedMirror { target, cell, source, revision, is_switched, .. }: &EndedMirror,
+    EndedMirror { target, cell, source, revision, end, .. }: &EndedMirror,
+    gone: bool,
 ) -> wire::EndedMirror {
     wire::EndedMirror {
         target: Some(wire_scope(target)),
         source: Some(wire_source(cell, source)),
         revision: *revision,
-        switched: *is_switched,
+        switched: *end == End::Switch,
+        promoted: *end == End::Promotion,
+        gone,
     }
 }
 

@@ -105,7 +105,7 @@ pub struct MirrorList {
     /// Only for callers that may change the members.
     #[prost(message, optional, tag = "2")]
     pub ended: ::core::option::Option<EndedMirrors>,
-    /// A switch has given this cell data of `other_cell`.
+    /// A switch or a promotion has given this cell data of `other_cell`.
     #[prost(bool, tag = "3")]
     pub has_taken_over: bool,
     /// This cell was restored, and is read-only until it knows that no other cell has taken over its data.
@@ -130,6 +130,12 @@ pub struct EndedMirror {
     /// A switch has ended it, so its source became read-only.
     #[prost(bool, tag = "4")]
     pub switched: bool,
+    /// A promotion has ended it.
+    #[prost(bool, tag = "5")]
+    pub promoted: bool,
+    /// The target is empty now. Its data may have gone on to a third cell.
+    #[prost(bool, tag = "6")]
+    pub gone: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WaitRequest {

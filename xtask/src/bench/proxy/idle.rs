@@ -27,17 +27,17 @@ pub(super) fn measure(proxy: &Running) -> Result<Idle> {
     let connect =
         || TcpStream::connect(&proxy.address).context("cannot connect; is `ulimit -n` below 12,000?");
     let mut first = connect()?;
-    ask(&mut first)?;
+    ask(&mut first, "bench.example", "/")?;
     let before = resident(proxy.process.pid())?;
     let mut waiting = Vec::with_capacity(CONNECTIONS);
     for _ in 0..CONNECTIONS {
         let mut connection = connect()?;
-        ask(&mut connection)?;
+        ask(&mut connection, "bench.example", "/")?;
         waiting.push(connection);
     }
     let after = resident(proxy.process.pid())?;
     let begun = Instant::now();
-    ask(&mut first)?;
+    ask(&mut first, "bench.example", "/")?;
     Ok(Idle {
         connections: waiting.len(),
         bytes_each: (after.saturating_sub(before)) as f64 / waiting.len() as f64,

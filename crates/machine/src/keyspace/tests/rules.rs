@@ -250,6 +250,24 @@ fn a_lease_from_before_a_restore_cannot_be_renewed_and_its_keys_end_with_it() {
     assert!(cell.store().get(b"lock").is_none());
 }
 
+/// Guarantees L-9 and M-3: the old cell may have granted the lock, or given the keys away, after the backup.
+#[test]
+fn a_restored_cell_delays_the_locks_of_etcd_and_a_fenced_one_all_writes() {
+    let mut cell = Replicas::new();
+    cell.command(Command::RaiseVersion(crate::RaiseVersion { to: 6 }));
+    cell.state.delay_all_locks(None, 1);
+    cell.other = cell.state.clone();
+    cell.call(Operation::Grant { id: 0xab, ttl: 10 }).unwrap();
+    assert_eq!(cell.refusal(all_of(vec![put("lock/ab", "", 0xab)])), Some(Error::TooManyRequests));
+    cell.call(all_of(vec![put("events/1", "", 0xab)])).unwrap();
+
+    let map = crate::map_change::WriteMap { text: "self a 0\ncell b 9 b:1\n".into(), if_generation: Some(0) };
+    map.apply(&mut cell.state, &mut Vec::new()).unwrap();
+    cell.state.fence_as("a");
+    cell.other = cell.state.clone();
+    assert_eq!(cell.refusal(Operation::Step(delete("events/1", ""))), Some(Error::TooManyRequests));
+}
+
 #[test]
 fn a_restored_cell_whose_keyspace_is_unused_takes_an_import() {
     let mut cell = Replicas::new();

@@ -250,6 +250,24 @@ async fn a_registration_that_somebody_only_overwrites_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_instance_that_has_no_room_to_say_that_it_is_critical_leaves() {
+    let cell = cell().await;
+    let (client, registry) = (&cell.clients[0], cell.clients[0].registry());
+    in_time(async {
+        let own = registry.register("web", "a", here(1)).await.unwrap();
+        let bytes = Some(client.stat(own.path()).await.unwrap().length);
+        client.set_quota("/services/web", bramah_client::QuotaLimits { nodes: None, bytes }).await.unwrap();
+        let mut follower = registry.follow("web").await.unwrap();
+        for health in [Health::Critical, Health::Passing] {
+            own.set_health(health);
+            until(&mut follower, |known| known.get("web", "a").is_some() == (health == Health::Passing))
+                .await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_relist_finds_what_a_changed_acl_reveals_and_reads_nothing_else() {
     let cell = cell().await;
     let (client, registry) = (&cell.clients[0], cell.clients[0].registry());
