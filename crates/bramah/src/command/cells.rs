@@ -189,7 +189,7 @@ pub(super) async fn live_mounts(shared: &Shared, leader: Option<&str>) -> Option
     let (problems, undone) =
         tokio::join!(join_all(mounts.iter().map(|mount| problem_of(&patient, mount))), undone);
     let forgotten = undone.unwrap_or_default().0.into_iter().map(|UndoneSwitch { target, cell, .. }| {
-        let what = format!("{target} was switched to the cell {cell}, but is no mirror here");
+        let what = format!("{target} was taken over by the cell {cell}, but is no mirror here");
         Problem::new(Severity::Degraded, what, "run `bramah cell resume` in this cell")
     });
     Some((mounts, problems.into_iter().flatten().chain(forgotten).collect()))

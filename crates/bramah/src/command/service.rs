@@ -15,7 +15,7 @@ use crate::cli::{InstanceArgs, InstanceName, ServiceCommand, Shared};
 use crate::output::{Exit, Failure, Printer, until_reader_is_gone};
 
 /// All replicas of a cell at this version know of drains.
-const DRAIN_VERSION: u32 = 6;
+const DRAINS_SINCE: u32 = 6;
 
 /// Runs the command.
 pub async fn run(shared: &Shared, command: ServiceCommand) -> Result<(), Failure> {
@@ -120,7 +120,7 @@ async fn drain(
     let client = client(shared).await?;
     let registry = client.registry();
     let done = if drains {
-        if client.status().await.is_ok_and(|status| status.cell_version < DRAIN_VERSION) {
+        if client.status().await.is_ok_and(|status| status.cell_version < DRAINS_SINCE) {
             eprintln!(
                 "warning: replicas of the last release ignore a drain in their DNS and HTTP answers; upgrade them"
             );

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bramah_wire::election::{encode, parse};
 use bytes::Bytes;
+use futures_util::future::join;
 use tokio::time::sleep;
 
 use crate::api::client::{Client, OUTAGE_PAUSE};
@@ -117,14 +118,17 @@ impl Election {
     /// # Errors
     /// The errors of [`Client::get`].
     pub async fn leader(&self) -> Result<Option<Elected>, Error> {
-        let file = match self.client.get(&*self.path).await {
+        // In either order, equal terms show that the leader has held the lock, with its value written, during this call.
+        let (file, locks) =
+            (self.client.get(&*self.path), self.client.lock_page().below(&*self.path).limit(1));
+        let (file, locks) = join(file.into_future(), locks.into_future()).await;
+        let file = match file {
             Err(Error::NotFound { .. }) => return Ok(None),
             file => file?,
         };
         let Some((term, value)) = parse(&file.contents) else { return Ok(None) };
         let path = self.client.canonical(&self.path);
-        let locks = self.client.lock_page().below(&*self.path).limit(1).await?.locks;
-        let lock = locks.into_iter().find(|lock| lock.path == path && lock.generation == term);
+        let lock = locks?.locks.into_iter().find(|lock| lock.path == path && lock.generation == term);
         let holder = lock.and_then(|lock| lock.holders.into_iter().next());
         let Some(holder) = holder else { return Ok(None) };
         let owner = self.client.known_session_for(&self.path);
