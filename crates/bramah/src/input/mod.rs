@@ -19,7 +19,7 @@ pub use level::log_filter;
 pub use moment::{history, moment, time};
 pub use node::node;
 pub use path::{path, path_in_settings};
-pub use text::{not_toml, read_at_most, text};
+pub use text::{look_alike, not_toml, read_at_most, text};
 pub use words::Words;
 
 /// The quotes that programs and word processors put around a value.

@@ -54,7 +54,7 @@ pub fn not_toml(line: &str) -> Option<String> {
 }
 
 /// Finds a character outside quotes and comments that looks like another one, and says what to write.
-fn look_alike(line: &str) -> Option<String> {
+pub fn look_alike(line: &str) -> Option<String> {
     let mut quote = None;
     for char in line.chars() {
         match quote {
