@@ -12,7 +12,9 @@ use crate::damage::{Damage, Input};
 
 const SEED: u64 = 1;
 /// How many inputs are random, and how many are damaged corpus files.
-const INPUTS_OF_EACH_KIND: usize = 5_000;
+const INPUTS_OF_EACH_KIND: usize = 1_000;
+/// The same with `cargo xtask test --full`.
+const FULL_INPUTS_OF_EACH_KIND: usize = 5_000;
 /// Enough for all choices of the damage to one file.
 const CHOICE_BYTES: usize = 128;
 
@@ -22,10 +24,12 @@ pub(crate) fn run(damage: &Damage, target: impl Fn(&[u8])) {
         let shown = ShownOnPanic(input);
         target(&shown.0.0);
     };
+    let count =
+        std::env::var_os("BRAMAH_FULL_TESTS").map_or(INPUTS_OF_EACH_KIND, |_| FULL_INPUTS_OF_EACH_KIND);
     let mut random = SmallRng::seed_from_u64(SEED);
     damage.corpus().iter().for_each(|file| try_input(Input(file.clone())));
-    (0..INPUTS_OF_EACH_KIND).for_each(|_| try_input(random_bytes(&mut random)));
-    (0..INPUTS_OF_EACH_KIND).for_each(|_| try_input(damaged_file(damage, &mut random)));
+    (0..count).for_each(|_| try_input(random_bytes(&mut random)));
+    (0..count).for_each(|_| try_input(damaged_file(damage, &mut random)));
 }
 
 /// Short inputs are more frequent than long ones, because more of them pass the first checks of a decoder.

@@ -22,6 +22,11 @@ const SYNCS: [Duration; 5] = [
     MS.saturating_mul(500),
 ];
 
+/// All of them with `--full`, and otherwise only this one.
+fn syncs(usual: Duration) -> Vec<Duration> {
+    std::env::var_os("BRAMAH_FULL_TESTS").map_or(vec![usual], |_| SYNCS.to_vec())
+}
+
 /// What the front gives a KeepAlive.
 const KEEP_ALIVE_LIMIT: Duration = MS.saturating_mul(800);
 
@@ -113,7 +118,7 @@ fn patience(sync: Duration) -> Duration {
 /// Guarantees G-5, G-8: whoever gets writes done keeps its sessions, answers reads, and is followed by another leader.
 #[tokio::test(start_paused = true)]
 async fn a_cell_that_writes_reads_and_elects() {
-    for sync in SYNCS {
+    for sync in syncs(MS * 500) {
         let mut slow = PausedCell::start(&[sync; 3]).await;
         let sessions = [open_session(&slow.replicas[0].cell).await];
         let writers = slow.write_steadily();
@@ -131,7 +136,7 @@ async fn a_cell_that_writes_reads_and_elects() {
 /// Guarantee G-12: and so it is when the leader stops in good order.
 #[tokio::test(start_paused = true)]
 async fn a_leader_hands_over_on_slow_disks() {
-    for sync in SYNCS {
+    for sync in syncs(MS * 500) {
         let mut slow = PausedCell::start(&[sync; 3]).await;
         let _writers = slow.write_steadily();
         sleep(Duration::from_secs(3)).await;
@@ -144,7 +149,7 @@ async fn a_leader_hands_over_on_slow_disks() {
 /// Guarantee G-8: one slow disk among fast ones holds up nobody but its replica, and elects when it is needed.
 #[tokio::test(start_paused = true)]
 async fn one_slow_disk_is_enough_to_elect() {
-    for sync in SYNCS {
+    for sync in syncs(MS * 60) {
         let mut slow = PausedCell::start(&[MS, MS, sync]).await;
         let sessions = [open_session(&slow.replicas[0].cell).await];
         let writers = slow.write_steadily();
@@ -180,7 +185,7 @@ async fn disks_become_slow_and_fast_again() {
 /// Guarantees G-7, G-8: beside steady writes a replica joins, gets a snapshot, and takes the leader's place.
 #[tokio::test(start_paused = true)]
 async fn the_leader_is_replaced_on_slow_disks() {
-    for sync in SYNCS {
+    for sync in syncs(MS * 500) {
         let mut slow = PausedCell::start(&[sync; 3]).await;
         let _writers = slow.write_steadily();
         let contents = vec![7; 100_000].into();
@@ -206,7 +211,7 @@ async fn the_leader_is_replaced_on_slow_disks() {
 /// Guarantee G-12: a leader that stops finishes what is under way, however long the disks take.
 #[tokio::test(start_paused = true)]
 async fn a_stopping_leader_finishes_on_slow_disks() {
-    for sync in SYNCS {
+    for sync in syncs(MS * 500) {
         let mut slow = PausedCell::start(&[sync; 3]).await;
         let leader = slow.replicas.remove(slow.leader().await);
         let call = |number| {

@@ -293,7 +293,7 @@ fn counter_alphabet() -> Vec<(Call, Outcome)> {
     ]
 }
 
-/// Whether `cargo xtask test --full` runs. Otherwise the longest histories have fewer kinds of operations.
+/// Whether `cargo xtask test --full` runs. Otherwise the longest histories are left out, or have fewer kinds of operations.
 pub(crate) fn is_full() -> bool {
     std::env::var_os("BRAMAH_FULL_TESTS").is_some()
 }
@@ -309,15 +309,16 @@ fn every_small_history_of_a_file() {
     assert!(!is_full() || (long.0 > 1_000_000 && long.1 > 50_000));
 }
 
-/// All histories of up to three operations of 16 kinds on a counter, of four of 8 or 12, and of five of 5.
+/// All histories of up to three operations of 16 kinds on a counter. With `--full`, also of four of 12, and of five of 5.
 #[test]
 fn every_small_history_of_a_counter() {
     let alphabet = counter_alphabet();
     let short: Vec<_> = (1..=3).map(|count| compare_all(&alphabet, count)).collect();
-    let long = [compare_all(&alphabet[..if is_full() { 12 } else { 8 }], 4), compare_all(&alphabet[3..8], 5)];
-    println!("counters: (compared, linearizable) of 1, 2, 3 operations {short:?}, of 4 and 5 {long:?}");
-    assert!(short[2].0 > 40_000 && long[0].0 > 100_000 && long[1].0 > 200_000 && long[1].1 > 3_000);
-    assert!(!is_full() || long[0].0 > 1_000_000);
+    assert!(short[2].0 > 40_000, "{short:?}");
+    if is_full() {
+        let long = [compare_all(&alphabet[..12], 4), compare_all(&alphabet[3..8], 5)];
+        assert!(long[0].0 > 1_000_000 && long[1].0 > 200_000 && long[1].1 > 3_000, "{long:?}");
+    }
 }
 
 /// Larger ones, on a clock so coarse that many times are the same. Most answers come from a real order, so that about half of
