@@ -202,7 +202,7 @@ fn a_switch_that_a_restore_has_undone_is_learned_from_the_other_cell() {
 }
 
 #[test]
-fn a_proxy_is_as_stale_as_the_mirror_of_its_service() {
+fn a_mirror_of_the_registry_cannot_be_switched_and_a_proxy_is_as_stale_as_it() {
     let home = ProcessCell::start(1);
     let (west, _replica) = start_west(&home);
     json(&run(&[
@@ -219,6 +219,8 @@ fn a_proxy_is_as_stale_as_the_mirror_of_its_service() {
         "1",
     ]));
     until_success(|| home.run(&["mirror", "add", "/ls/west/services"]));
+    home.json(&["mirror", "wait", "/services", "0"]);
+    assert_fails(&home.run(&["mirror", "switch", "/services"]), 1, &["its own registry"]);
     home.json(&["mirror", "pause", "/services"]);
     let proxy = Proxy::start(&home, &["--service", "web", "--admin", "127.0.0.1:0"]);
     until(true, || crate::routes::figures(&proxy)["stale_seconds"].as_u64() > Some(0));
