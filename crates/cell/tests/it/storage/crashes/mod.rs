@@ -137,8 +137,6 @@ const SCRIPTS: &[(&str, &[Step])] = &[
 ];
 
 /// What `cargo test` tries.
-const USUAL: Share = Share { exhaustive: 16, samples: 4, depth: 1, ..FIXED };
-/// What `cargo xtask test --full` tries.
 const FIXED: Share = Share { exhaustive: 64, samples: 8, depth: 2, recoveries: 0, seed: 1 };
 /// What a storm tries in each round.
 const STORM: Share = Share { exhaustive: 1 << 12, samples: 64, depth: 2, recoveries: 1, seed: 1 };
@@ -185,8 +183,7 @@ fn report(line: &str) {
 fn every_crash_point() {
     let (least, began) = (number("BRAMAH_CRASH_POINTS").unwrap_or(0), Instant::now());
     let seed = number("BRAMAH_CRASH_SEED").unwrap_or(1);
-    let fixed = std::env::var_os("BRAMAH_FULL_TESTS").map_or(USUAL, |_| FIXED);
-    let mut share = Share { seed, ..if least > 0 { STORM } else { fixed } };
+    let mut share = Share { seed, ..if least > 0 { STORM } else { FIXED } };
     let mut counts = round(share, least);
     while counts.points < least {
         share.seed += 1;
