@@ -219,7 +219,7 @@ fn a_mirror_of_the_registry_cannot_be_switched_and_a_proxy_is_as_stale_as_it() {
         "1",
     ]));
     until_success(|| home.run(&["mirror", "add", "/ls/west/services"]));
-    home.json(&["mirror", "wait", "/services", "0"]);
+    home.json(&["mirror", "wait", "/services"]);
     assert_fails(&home.run(&["mirror", "switch", "/services"]), 1, &["its own registry"]);
     home.json(&["mirror", "pause", "/services"]);
     let proxy = Proxy::start(&home, &["--service", "web", "--admin", "127.0.0.1:0"]);
