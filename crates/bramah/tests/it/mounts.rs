@@ -157,6 +157,16 @@ fn a_cell_that_is_restored_to_before_a_switch_leaves_the_writes_to_the_other() {
     assert_eq!(json(&in_west(&["cell", "resume"]))["mirrors"], serde_json::json!([]));
 }
 
+/// Replaces the replica of `west` with one that is restored from a backup, in a new folder beside that, and grants locks at once.
+fn restore(west: &Layout, old: Replica, backup: &Path, name: &str) -> Replica {
+    drop(old);
+    let mut server = west.server(1, &backup.with_extension(name));
+    let replica =
+        Replica::spawn(server.arg("--restore-from").arg(backup).args(["--restore-lock-delay", "0s"]));
+    until_success(|| run(&["--addresses", &west.addresses(), "ls", "/"]));
+    replica
+}
+
 /// Guarantee I-5. A single file knows nothing of later switches.
 #[test]
 fn a_switch_that_a_restore_has_undone_is_learned_from_the_other_cell() {
@@ -167,16 +177,12 @@ fn a_switch_that_a_restore_has_undone_is_learned_from_the_other_cell() {
     json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
     json(&in_west(&["set", "-p", "/x/f", "old"]));
     let [as_source, as_mirror] = ["source", "mirror"].map(|name| home.folder.path().join(name));
-    let restore = |old: Replica, file: &PathBuf| {
-        drop(old);
-        Replica::spawn(west.server(1, &file.with_extension("data")).arg("--restore-from").arg(file))
-    };
     json(&in_west(&["snapshot", "save", as_source.to_str().unwrap()]));
     until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
     until_success(|| home.run(&["mirror", "switch", "/x"]));
     home.json(&["set", "/x/f", "later"]);
 
-    replica = restore(replica, &as_source);
+    replica = restore(&west, replica, &as_source, "data");
     let complains = || stdout(&in_west(&["status"])).contains("but is no mirror here");
     assert!(look_until(complains, |does| *does));
     assert!(!in_west(&["set", "/x/f", "split", "--timeout", "1s"]).status.success());
@@ -192,7 +198,7 @@ fn a_switch_that_a_restore_has_undone_is_learned_from_the_other_cell() {
     // Restored to before the way back, each cell is the mirror of the other.
     json(&in_west(&["snapshot", "save", as_mirror.to_str().unwrap()]));
     until_success(|| in_west(&["mirror", "switch", "/x"]));
-    let _replica = restore(replica, &as_mirror);
+    let _replica = restore(&west, replica, &as_mirror, "data");
     until_success(|| in_west(&["mirror", "diff", "/x"]));
     assert_fails(&in_west(&["cell", "resume"]), 1, &["nobody can write", "bramah mirror promote"]);
     json(&in_west(&["mirror", "promote", "/x"]));
@@ -236,20 +242,15 @@ fn a_restored_cell_grants_nothing_until_it_knows_what_is_its_own() {
     let file = home.folder.path().join("backup");
     json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
     json(&in_west(&["snapshot", "save", file.to_str().unwrap()]));
-    let restore = |old: Replica, folder: &Path| {
-        drop(old);
-        let mut server = west.server(1, folder);
-        Replica::spawn(server.arg("--restore-from").arg(&file).args(["--restore-lock-delay", "0s"]))
-    };
     let is_fenced = || stdout(&in_west(&["status"])).contains("this cell was restored, and is read-only");
 
     // The other cell has taken over nothing, so no operator is needed.
-    replica = restore(replica, &file.with_extension("1"));
+    replica = restore(&west, replica, &file, "1");
     until_success(|| in_west(&["set", "/own", "x"]));
 
     until_success(|| in_west(&["cell", "resume"]));
     json(&in_west(&["mount", "add", "/jobs", "test"]));
-    replica = restore(replica, &file.with_extension("2"));
+    replica = restore(&west, replica, &file, "2");
     assert!(look_until(is_fenced, |is| *is));
     assert!(!in_west(&["lock", "-p", "/jobs/leader", "--timeout", "3s", "--", "true"]).status.success());
     json(&in_west(&["token", "revoke", &"1".repeat(32)]));
@@ -259,7 +260,7 @@ fn a_restored_cell_grants_nothing_until_it_knows_what_is_its_own() {
     home.json(&["get", "/jobs/leader"]);
 
     drop(home.replicas);
-    let _replica = restore(replica, &file.with_extension("3"));
+    let _replica = restore(&west, replica, &file, "3");
     assert!(look_until(is_fenced, |is| *is));
     assert_fails(&in_west(&["cell", "resume", "--timeout", "2s"]), 1, &["test cannot show", "--force"]);
     json(&in_west(&["cell", "resume", "--force", "--timeout", "2s"]));
@@ -279,19 +280,12 @@ fn a_restored_cell_yields_to_a_promoted_mirror_also_if_that_has_passed_the_data_
     json(&in_west(&["snapshot", "save", file.to_str().unwrap()]));
     until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
     until_success(|| home.run(&["mirror", "promote", "/x"]));
-    let restore = |old: Replica, name: &str| {
-        drop(old);
-        let replica =
-            Replica::spawn(west.server(1, &file.with_extension(name)).arg("--restore-from").arg(&file));
-        until_success(|| in_west(&["get", "/x/f"]));
-        replica
-    };
-    replica = restore(replica, "1");
+    replica = restore(&west, replica, &file, "1");
     assert_eq!(json(&in_west(&["cell", "resume"]))["undone_switches"][0]["cell"], "test");
     assert_fails(&in_west(&["set", "/x/f", "split"]), 1, &["read-only mirror"]);
 
     home.json(&["rm", "-r", "/x"]);
-    let _replica = restore(replica, "2");
+    let _replica = restore(&west, replica, &file, "2");
     assert_fails(&in_west(&["cell", "resume"]), 1, &["passed it on", "--force"]);
 }
 
