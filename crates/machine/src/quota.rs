@@ -39,7 +39,7 @@ pub fn is_capacity_of_disk(capacity: u64) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Claim {
     Data,
-    /// A node that is ephemeral, locked, or created for a handle.
+    /// A node that is ephemeral, locked, created for a handle, or in the registry.
     Coordination,
     /// A file in `/acl`. It is also exempt from the quota of the root.
     Access,
@@ -52,7 +52,7 @@ impl Claim {
         match path.as_str().strip_prefix(ACL_DIRECTORY) {
             Some(REVOKED_TOKENS) => Claim::Revocation,
             Some(rest) if rest.is_empty() || rest.starts_with('/') => Claim::Access,
-            _ if coordinates => Claim::Coordination,
+            _ if coordinates || path.as_str().starts_with("/services/") => Claim::Coordination,
             _ => Claim::Data,
         }
     }
@@ -370,6 +370,18 @@ mod tests {
         cell.state.set_capacity(Some(capacity_of_memory(cell.state.memory_bytes())));
         cell.refused(set("/plain", "name"));
         cell.run(set("/leader", "name")).unwrap();
+    }
+
+    #[test]
+    fn a_full_cell_lets_an_instance_be_drained_and_change_its_health() {
+        let mut cell = Cell::newest();
+        cell.run(crate::testing::create_directories("/services/web")).unwrap();
+        cell.run(set("/services/web/a", "passing")).unwrap();
+        cell.run(set("/data", "x".repeat(100_000).leak())).unwrap();
+        cell.state.set_capacity(Some(capacity_of_memory(cell.state.memory_bytes())));
+        cell.refused(set("/plain", ""));
+        cell.run(set("/services/web/a", "critical")).unwrap();
+        cell.run(set("/services/web/.drained.a", "")).unwrap();
     }
 
     /// Guarantee N-10.

@@ -172,6 +172,19 @@ fn a_check_that_nobody_runs_is_reported_and_one_process_runs_all() {
 }
 
 #[test]
+fn a_setting_decides_whether_dns_names_a_service_without_healthy_instances() {
+    for (setting, records) in [("all", 1), ("none", 0)] {
+        let address = format!("127.0.0.1:{}", ports(1)[0]);
+        let flags = ["--dns-listen", &address, "--dns-none-healthy", setting];
+        let cell = ProcessCell::spawn(tempfile::tempdir().unwrap(), 1, 1, &flags);
+        cell.wait_for_leader();
+        let instance = r#"{"address":"127.0.0.1","port":1,"health":"critical"}"#;
+        cell.json(&["set", "-p", "/services/api/a", instance]);
+        until((0, records), || dns(address.parse().unwrap(), "api.service.test.internal"));
+    }
+}
+
+#[test]
 fn a_command_runs_before_its_cell_does() {
     let mut cell = ProcessCell::start(1);
     let (addresses, started) = (cell.layout.addresses(), cell.folder.path().join("started"));

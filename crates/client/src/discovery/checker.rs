@@ -1,12 +1,14 @@
 //! Checks instances again and again, and writes their health (guarantees ).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bramah_wire::registry::{
     CHECK_HOST, CHECK_PORT, CHECK_TLS, Check, Health, Instance, checks_path, instance_path,
 };
+use serde::Deserialize;
+use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -34,7 +36,7 @@ const NOTE_CHARS: usize = 100;
 
 /// The health that the checks have found, and what the last one saw.
 pub(super) struct Verdict {
-    health: Health,
+    pub(super) health: Health,
     note: String,
 }
 
@@ -56,14 +58,13 @@ impl Verdict {
     }
 }
 
-/// Checks an instance for ever. `instance` gives its current description. Calls `write` after each check at which the
-/// health differs from the `registered` one, so a write that failed is tried again.
+/// Checks an instance for ever. `instance` gives its current description. Calls `report` after each check, so a write that
+/// failed can be tried again.
 pub(super) async fn run<F: Future<Output = ()>>(
     instance: impl Fn() -> Instance,
     check: &Check,
     permits: &Semaphore,
-    registered: impl Fn() -> Health,
-    mut write: impl FnMut(Verdict) -> F,
+    mut report: impl FnMut(Verdict) -> F,
 ) {
     let mut state = HealthState::new(instance().health, check.rise, check.fall);
     let mut ticks = tokio::time::interval_at(first_tick(check), check.interval());
@@ -77,9 +78,7 @@ pub(super) async fn run<F: Future<Output = ()>>(
         if let Some(health) = state.observe(observed.health) {
             info!(authority = %instance.authority(), %health, note = %observed.note, "an instance's health changed");
         }
-        if state.health() != registered() {
-            write(Verdict { health: state.health(), note: observed.note }).await;
-        }
+        report(Verdict { health: state.health(), note: observed.note }).await;
     }
 }
 
@@ -123,17 +122,27 @@ pub(super) async fn check_all(client: &Client, service: &Arc<str>) -> Result<(),
     }
 }
 
-/// Returns when the lock is lost.
+/// The instances whose health the cell refuses to store.
+type Unstored = watch::Sender<BTreeSet<Arc<str>>>;
+
+/// Returns when the lock is lost. The lock tells readers that the health is true, so it is given up while some health cannot
+/// be stored. The checks go on meanwhile.
 async fn check_under_lock(client: &Client, service: &Arc<str>) -> Result<(), Error> {
     let lock = client.lock(checks_path(service)).parents().await?;
     let watch = ServiceWatch::begin(client.clone(), Scope::Service(service.clone()), None).await?;
     let follower = Follower::begin(watch).await?;
-    tokio::select! {
-        reason = lock.lost() => {
-            info!(%service, ?reason, "another client may now check the service");
-            Ok(())
+    let (unstored, mut changes) = watch::channel(BTreeSet::new());
+    let vouch = async {
+        tokio::select! {
+            reason = lock.lost() => return info!(%service, ?reason, "another client may now check the service"),
+            _ = changes.wait_for(|ids| !ids.is_empty()) => {}
         }
-        ended = keep_checking(client, service, follower) => ended,
+        drop(lock);
+        let _ = changes.wait_for(BTreeSet::is_empty).await;
+    };
+    tokio::select! {
+        () = vouch => Ok(()),
+        ended = keep_checking(client, service, follower, &unstored) => ended,
     }
 }
 
@@ -151,12 +160,18 @@ impl Drop for RunningCheck {
     }
 }
 
-async fn keep_checking(client: &Client, service: &Arc<str>, mut follower: Follower) -> Result<(), Error> {
+async fn keep_checking(
+    client: &Client,
+    service: &Arc<str>,
+    mut follower: Follower,
+    unstored: &Unstored,
+) -> Result<(), Error> {
     let permits = Arc::new(Semaphore::new(MOST_PROBES));
     let mut running: BTreeMap<Arc<str>, RunningCheck> = BTreeMap::new();
     let mut snapshot = Some(follower.snapshot());
     while let Some(now) = snapshot {
-        update_checks(client, service, &now, &mut running, &permits);
+        update_checks(client, service, &now, &mut running, &permits, unstored);
+        unstored.send_modify(|ids| ids.retain(|id| running.contains_key(id)));
         snapshot = follower.changed().await;
     }
     Err(Error::closed(false))
@@ -169,6 +184,7 @@ fn update_checks(
     snapshot: &Snapshot,
     running: &mut BTreeMap<Arc<str>, RunningCheck>,
     permits: &Arc<Semaphore>,
+    unstored: &Unstored,
 ) {
     let wanted = |one: &&Arc<Registered>| one.needs_checker();
     running.retain(|id, check| {
@@ -183,7 +199,8 @@ fn update_checks(
     for registered in snapshot.instances(service).filter(wanted) {
         if !running.contains_key(&registered.id) {
             let (health, known) = watch::channel(registered.instance.health);
-            let checked = check_one(client.clone(), registered.clone(), permits.clone(), known);
+            let checked =
+                check_one(client.clone(), registered.clone(), permits.clone(), known, unstored.clone());
             let instance = registered.instance.clone();
             running.insert(
                 registered.id.clone(),
@@ -205,20 +222,31 @@ async fn check_one(
     registered: Arc<Registered>,
     permits: Arc<Semaphore>,
     known: watch::Receiver<Health>,
+    unstored: Unstored,
 ) {
-    let Some(check) = &registered.instance.check else { return };
-    let write = |verdict| write(&client, &registered, verdict);
-    run(|| registered.instance.clone(), check, &permits, || *known.borrow(), write).await;
+    let (Registered { service, id, instance, .. }, Some(check)) = (&*registered, &registered.instance.check)
+    else {
+        return;
+    };
+    let report = async |verdict: Verdict| {
+        let health = verdict.health;
+        let is_stored = health == *known.borrow();
+        let failure = if is_stored { None } else { write(&client, &registered, &verdict).await.err() };
+        if let Some(error) = &failure {
+            warn!(%service, %id, %health, %error, "cannot store an instance's health; trying again");
+        }
+        match failure {
+            None => unstored.send_if_modified(|ids| ids.remove(id)),
+            Some(
+                Error::QuotaExceeded { .. } | Error::PermissionDenied { .. } | Error::InvalidArgument { .. },
+            ) => unstored.send_if_modified(|ids| ids.insert(id.clone())),
+            Some(_) => false,
+        };
+    };
+    run(|| instance.clone(), check, &permits, |verdict| report(verdict)).await;
 }
 
-async fn write(client: &Client, registered: &Registered, verdict: Verdict) {
-    let (service, id, health) = (&registered.service, &registered.id, verdict.health);
-    if let Err(error) = write_once(client, registered, &verdict).await {
-        warn!(%service, %id, %health, %error, "cannot store an instance's health; trying again");
-    }
-}
-
-async fn write_once(client: &Client, registered: &Registered, verdict: &Verdict) -> Result<(), Error> {
+async fn write(client: &Client, registered: &Registered, verdict: &Verdict) -> Result<(), Error> {
     let path = instance_path(&registered.service, &registered.id)?;
     let file = client.get(&*path).await?;
     let mut instance = Instance::decode(&file.contents)?;
@@ -227,5 +255,27 @@ async fn write_once(client: &Client, registered: &Registered, verdict: &Verdict)
     }
     verdict.apply(&mut instance);
     // The condition protects a change by an operator at the same moment.
-    client.set(path, instance.encode()?).if_generation(file.stat.content_generation).await.map(drop)
+    let store = |contents: Vec<u8>| client.set(&*path, contents).if_generation(file.stat.content_generation);
+    match store(instance.encode()?).await {
+        Err(Error::QuotaExceeded { .. }) => store(shortest(instance)?).await.map(drop),
+        stored => stored.map(drop),
+    }
+}
+
+/// Encodes an instance without the explanation of its health, and without the fields that have their defaults. This is usually
+/// shorter than the file that it replaces, and so fits into a full quota.
+fn shortest(mut instance: Instance) -> Result<Vec<u8>, Error> {
+    instance.metadata.retain(|key, _| key != FAILURE && key != FAILING_SINCE);
+    let encoded = instance.encode()?;
+    let mut fields: Value = serde_json::from_slice(&encoded).unwrap_or_default();
+    let optional = [("", "weight"), ("", "health")];
+    let of_check = ["interval_ms", "timeout_ms", "rise", "fall"].map(|name| ("/check", name));
+    for (object, name) in optional.into_iter().chain(of_check) {
+        let mut shorter = fields.clone();
+        shorter.pointer_mut(object).and_then(Value::as_object_mut).and_then(|object| object.remove(name));
+        if Instance::deserialize(&shorter).is_ok_and(|same| same == instance) {
+            fields = shorter;
+        }
+    }
+    Ok(fields.to_string().into_bytes())
 }

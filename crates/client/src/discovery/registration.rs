@@ -140,12 +140,15 @@ impl Registration {
         let (desired, mut state) = (self.desired.clone(), self.states());
         let running = self.client.runtime().spawn(async move {
             let instance = || desired.borrow().value.clone();
-            let health = || desired.borrow().value.health;
-            let write =
-                async |verdict: checker::Verdict| drop(update(&desired, |instance| verdict.apply(instance)));
+            let report = |verdict: checker::Verdict| {
+                if verdict.health != instance().health {
+                    drop(update(&desired, |instance| verdict.apply(instance)));
+                }
+                std::future::ready(())
+            };
             let permits = Semaphore::new(1);
             tokio::select! {
-                () = checker::run(instance, &check, &permits, health, write) => {}
+                () = checker::run(instance, &check, &permits, report) => {}
                 _ = state.wait_for(RegistrationState::is_final) => {}
             }
         });

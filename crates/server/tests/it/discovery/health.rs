@@ -201,6 +201,40 @@ async fn permanent_instances_are_checked_by_one_of_many() {
     .await;
 }
 
+/// Guarantee R-3.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_quota_does_not_keep_a_dead_instance_passing_in_silence() {
+    let cell = cell().await;
+    let (client, registry) = (&cell.clients[0], cell.clients[0].registry());
+    in_time(async {
+        let web = web().await;
+        put(client, "a", &Instance { check: Some(http()), ..here(web.port) }).await;
+        let limit =
+            |bytes| client.set_quota("/services/web", bramah_client::QuotaLimits { nodes: None, bytes });
+        limit(Some(1)).await.unwrap();
+        let (checker, mut follower) = (cell.clients[1].registry(), registry.follow("web").await.unwrap());
+        let checking = tokio::spawn(async move { checker.check_all("web").await });
+        for (status, health) in [(503, Health::Critical), (200, Health::Passing)] {
+            web.status.store(status, SeqCst);
+            until(&mut follower, |known| one(known, "a").instance.health == health).await;
+        }
+
+        // Now the file has nothing left that could make room.
+        let until_checked = async |is_checked| {
+            while registry.has_checker("web").await != Ok(is_checked) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        web.status.store(503, SeqCst);
+        until_checked(false).await;
+        limit(None).await.unwrap();
+        until(&mut follower, |known| one(known, "a").instance.health == Health::Critical).await;
+        until_checked(true).await;
+        checking.abort();
+    })
+    .await;
+}
+
 /// Guarantee R-3: what each kind of check makes of what it finds.
 #[tokio::test]
 async fn probes_see_what_is_there() {
