@@ -89,8 +89,8 @@ pub async fn make_spare(cell: &Cell, replica: ReplicaId, deadline: Instant) -> R
 ///
 /// # Errors
 /// As [`Cell::propose`].
-pub async fn lift_fence(cell: &Cell, deadline: Instant) -> Result<Outcome, ProposeError> {
-    propose_tagged(cell, &LiftFence, deadline).await
+pub async fn lift_fence(cell: &Cell, overrules: bool, deadline: Instant) -> Result<Outcome, ProposeError> {
+    propose_tagged(cell, &LiftFence { overrules }, deadline).await
 }
 
 async fn propose_tagged(

@@ -139,7 +139,7 @@ impl State {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
-            | Op::LiftFence => false,
+            | Op::LiftFence(_) => false,
         };
         batch.requests.iter().any(is_long)
             || self.keyspace.may_take_long(keyspace_calls(&batch.requests), batch.time_ms.max(self.time_ms))
@@ -330,7 +330,7 @@ impl State {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
-            | Op::LiftFence => Ok(()),
+            | Op::LiftFence(_) => Ok(()),
         }
     }
 
@@ -353,8 +353,8 @@ impl State {
                 set.apply(self);
                 Reply::DONE
             }
-            Op::LiftFence => {
-                self.lift_fence();
+            Op::LiftFence(lift) => {
+                lift.apply(self)?;
                 Reply::DONE
             }
             Op::BeginTimeline(begin) => {

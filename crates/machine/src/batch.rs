@@ -379,7 +379,7 @@ pub fn decode_touching(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
                 | Op::RecordLapses(_)
                 | Op::BeginTimeline(_)
                 | Op::SetSpare(_)
-                | Op::LiftFence,
+                | Op::LiftFence(_),
             ) => {}
             Some(_) => return Err(BatchError::BadRequest { index, why: "caches do not know it".to_owned() }),
         }

@@ -8,7 +8,7 @@ use crate::{Path, Refusal};
 /// The name under which clients read and write the map. No cell name contains an underscore.
 pub const MAP_PATH: &str = "/ls/_map";
 
-const MAX_CELLS: usize = 256;
+pub(crate) const MAX_CELLS: usize = 256;
 const MAX_ADDRESSES: usize = 16;
 /// Each command is compared with all mounts.
 const MAX_MOUNTS: usize = 256;
@@ -126,6 +126,11 @@ impl Mount {
         }
     }
 
+    /// Whether a cell is its home, or stores a part of it.
+    pub(crate) fn includes(&self, cell: &str) -> bool {
+        self.home == cell || self.cells.iter().any(|it| it == cell)
+    }
+
     /// Whether both are the same mount, in any state.
     pub(crate) fn is(&self, other: &Mount) -> bool {
         (&self.path, &self.home, &self.cells) == (&other.path, &other.home, &other.cells)
@@ -155,8 +160,7 @@ impl CellMap {
     /// A mount in which the map of another cell gives this cell a part, although this map lacks it.
     #[doc(hidden)]
     pub fn unknown_mount_in<'a>(&self, other: &'a CellMap) -> Option<&'a Mount> {
-        let mut shared =
-            other.live_mounts().filter(|it| it.home == self.name || it.cells.contains(&self.name));
+        let mut shared = other.live_mounts().filter(|it| it.includes(&self.name));
         shared.find(|mount| !self.live_mounts().any(|own| own.is(mount)))
     }
 
@@ -273,7 +277,7 @@ impl CellMap {
     }
 }
 
-fn check_name(name: &str) -> Result<(), String> {
+pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
     if (1..=64).contains(&name.len()) && name.bytes().all(is_allowed) && name != "local" {
         return Ok(());

@@ -8,14 +8,16 @@ use bytes::Bytes;
 use crate::acl::ACL_DIRECTORY;
 use crate::acl_files::REVOKED_TOKENS;
 use crate::acl_text::text_lines;
+use crate::mirror::Holder;
 use crate::mirror_table::Mirror;
 use crate::{CellMap, MAX_CONTENTS_BYTES, Path, Quota, SetContents, State};
 
-/// What a cell has left to other cells, as mounts or mirrors, and the tokens that it has revoked.
+/// What a cell has left to other cells, as mounts or mirrors, which cells hold its data, and the tokens that it has revoked.
 #[derive(Debug)]
 pub struct Commitments {
     map: Arc<CellMap>,
     mirrors: Vec<Mirror>,
+    holders: Vec<(String, Holder)>,
     revoked_tokens: Option<Bytes>,
 }
 
@@ -31,6 +33,7 @@ impl State {
         Commitments {
             map: Arc::clone(&self.cell_map),
             mirrors: self.mirrors().cloned().collect(),
+            holders: self.holders().collect(),
             revoked_tokens,
         }
     }
@@ -39,6 +42,7 @@ impl State {
     pub fn keep_commitments(&mut self, later: &Commitments) {
         self.close_later_mounts(&later.map);
         self.pause_later_mirrors(&later.mirrors);
+        self.keep_later_holders(&later.holders);
         later.revoked_tokens.iter().for_each(|list| self.revoke_again(list));
     }
 

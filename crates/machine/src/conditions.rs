@@ -120,7 +120,7 @@ impl State {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
-            | Op::LiftFence => Ok(()),
+            | Op::LiftFence(_) => Ok(()),
         }
     }
 

@@ -80,7 +80,7 @@ impl Request {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
-            | Op::LiftFence => identity,
+            | Op::LiftFence(_) => identity,
             // No answer is kept, because the position of the mirror reveals a duplicate.
             Op::Mirror(_) | Op::MalformedMirror => match identity {
                 Identity::Known { principal, .. } => Identity::Known { principal, key: None },

@@ -41,9 +41,6 @@ impl WriteMap {
         for mount in map.mounts.iter().filter(|mount| !before.mounts.contains(mount)) {
             state.mount_changed(mount, events);
         }
-        if map.cells.is_empty() {
-            state.lift_fence();
-        }
         state.store_map(self.text);
         Ok(Answer::Written { generation: current + 1, revision: state.revision(), created: current == 0 })
     }

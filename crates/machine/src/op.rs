@@ -4,6 +4,7 @@ use crate::command::SetSpare;
 use crate::command::{RecordLapses, RevokeSession};
 use crate::map_change::WriteMap;
 use crate::mirror::MirrorCommand;
+use crate::state::LiftFence;
 use crate::timeline::BeginTimeline;
 use crate::{Command, RaiseVersion};
 
@@ -30,5 +31,5 @@ pub(crate) enum Op<C = Command> {
     RecordLapses(RecordLapses),
     BeginTimeline(BeginTimeline),
     SetSpare(SetSpare),
-    LiftFence,
+    LiftFence(LiftFence),
 }

@@ -9,7 +9,7 @@ use crate::planted::{self, Bug};
 use crate::{Command, Guard, Kind, OnHandle, Path, Refusal, SessionId, State, Txn, TxnOperation, Verb};
 
 /// Why a cell with a [fence](State::is_fenced) refuses a change.
-pub const FENCED: &str = "this cell was restored, and is read-only until it knows that no other cell has taken over its data; if this \
+pub const FENCED: &str = "this cell was restored or rolled back, and is read-only until it knows that no other cell has taken over its data; if this \
                           lasts, run `bramah cell resume`";
 
 /// What a command does with a path.
@@ -94,7 +94,7 @@ impl State {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
-            | Op::LiftFence => Ok(()),
+            | Op::LiftFence(_) => Ok(()),
         }
     }
 

@@ -386,12 +386,14 @@ impl State {
             timelines,
             spares: spares.into(),
             cell_map: Arc::default(),
+            has_fence: false,
             mirrors: Default::default(),
             work_left: 0,
             compares_left: 0,
             acting: None,
         };
         state.follow_root_generation();
+        state.load_fence();
         state.load_cell_map().map_err(|broken| SnapshotError::Impossible { broken })?;
         state.load_mirrors().map_err(|broken| SnapshotError::Impossible { broken })?;
         if planted::is(Bug::WaitersLostInSnapshot) {

@@ -68,6 +68,8 @@ pub struct State {
     pub(crate) spares: imbl::Vector<(u64, Standby)>,
     /// Derived from its file in the tree.
     pub(crate) cell_map: Arc<CellMap>,
+    /// Derived from its file in the tree.
+    pub(crate) has_fence: bool,
     /// Derived from their files in the tree.
     pub(crate) mirrors: Mirrors,
     /// How many more nodes and handles the commands of this entry may go through. It is not replicated, because it
@@ -104,6 +106,7 @@ impl State {
             timelines: Timelines::default(),
             spares: imbl::Vector::new(),
             cell_map: Arc::default(),
+            has_fence: false,
             mirrors: Mirrors::default(),
             work_left: WORK_PER_ENTRY,
             compares_left: COMPARES_PER_ENTRY,

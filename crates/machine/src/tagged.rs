@@ -57,7 +57,7 @@ const COMMANDS: &[(u32, Decoder)] = &[
     (RecordLapses::TAG, |bytes| arguments(bytes).map(Op::RecordLapses)),
     (BeginTimeline::TAG, |bytes| arguments(bytes).map(Op::BeginTimeline)),
     (SetSpare::TAG, |bytes| arguments(bytes).map(Op::SetSpare)),
-    (LiftFence::TAG, |bytes| arguments(bytes).map(|LiftFence| Op::LiftFence)),
+    (LiftFence::TAG, |bytes| arguments(bytes).map(Op::LiftFence)),
     #[cfg(test)]
     (tests::Probe::TAG, |bytes| arguments(bytes).map(|tests::Probe(bytes)| Op::SetCapacity(bytes))),
 ];

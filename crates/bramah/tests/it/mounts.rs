@@ -242,7 +242,7 @@ fn a_restored_cell_grants_nothing_until_it_knows_what_is_its_own() {
     let file = home.folder.path().join("backup");
     json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
     json(&in_west(&["snapshot", "save", file.to_str().unwrap()]));
-    let is_fenced = || stdout(&in_west(&["status"])).contains("this cell was restored, and is read-only");
+    let is_fenced = || stdout(&in_west(&["status"])).contains("and is read-only until");
 
     // The other cell has taken over nothing, so no operator is needed.
     replica = restore(&west, replica, &file, "1");
@@ -287,6 +287,45 @@ fn a_restored_cell_yields_to_a_promoted_mirror_also_if_that_has_passed_the_data_
     home.json(&["rm", "-r", "/x"]);
     let _replica = restore(&west, replica, &file, "2");
     assert_fails(&in_west(&["cell", "resume"]), 1, &["passed it on", "--force"]);
+}
+
+/// Guarantee M-3, in the usual setup: only the cell with the mirror lists the other.
+#[test]
+fn a_restored_source_yields_to_a_cell_that_it_never_listed() {
+    let home = ProcessCell::start(1);
+    let (west, mut replica) = start_west(&home);
+    let in_west =
+        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    let [early, late] = ["early", "late"].map(|name| home.folder.path().join(name));
+    json(&in_west(&["set", "-p", "/x/f", "old"]));
+    json(&in_west(&["snapshot", "save", early.to_str().unwrap()]));
+    until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
+    let is_known = || {
+        let _ = std::fs::remove_file(&late);
+        json(&in_west(&["snapshot", "save", late.to_str().unwrap()]));
+        std::fs::read(&late).unwrap().windows(12).any(|name| name == b"/ls/holders/")
+    };
+    assert!(look_until(is_known, |is| *is));
+
+    // The mirror shows by itself that it has taken nothing.
+    replica = restore(&west, replica, &late, "1");
+    until_success(|| in_west(&["set", "/x/f", "new"]));
+
+    until_success(|| home.run(&["mirror", "promote", "/x"]));
+    replica = restore(&west, replica, &early, "2");
+    assert!(look_until(|| json(&in_west(&["mirror", "list"]))["mirrors"][0]["state"] == "paused", |is| *is));
+    assert_fails(&in_west(&["set", "/x/f", "split"]), 1, &["read-only mirror"]);
+
+    // At other addresses, nobody can tell it.
+    let moved = Layout { cell: "west", ..Layout::new(1) };
+    let _replica = restore(&moved, replica, &late, "3");
+    let in_moved =
+        |arguments: &[&str]| run(&[&["--json", "--addresses", &moved.addresses()], arguments].concat());
+    assert!(!in_moved(&["set", "/x/f", "split", "--timeout", "1s"]).status.success());
+    assert_fails(&in_moved(&["cell", "resume"]), 1, &["bramah cell add test"]);
+    json(&in_moved(&["cell", "add", "test", &home.layout.addresses()]));
+    assert_eq!(json(&in_moved(&["cell", "resume"]))["undone_switches"][0]["cell"], "test");
+    json(&in_moved(&["set", "/own", "x"]));
 }
 
 /// Guarantee I-5: version 5 would promote without delaying locks.

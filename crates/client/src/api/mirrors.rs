@@ -384,9 +384,13 @@ impl Client {
     pub(super) async fn send_change(&self, request: ChangeRequest) -> Result<ChangeReply, Error> {
         let repeat = match request.verb() {
             Verb::PreviewPromotion | Verb::Compare | Verb::Identify => Repeat::Read,
-            Verb::Add | Verb::HandOver | Verb::Confirm | Verb::Pause | Verb::Resume | Verb::LiftFence => {
-                Repeat::Always
-            }
+            Verb::Add
+            | Verb::HandOver
+            | Verb::Confirm
+            | Verb::Pause
+            | Verb::Resume
+            | Verb::LiftFence
+            | Verb::Declare => Repeat::Always,
             Verb::Unspecified
             | Verb::Remove
             | Verb::Promote

@@ -39,6 +39,12 @@ impl Client {
         // Last, so that it has every switch that the others know of.
         let own = self.list_mirrors("").await?;
         let (mut undone, mut silent) = (Vec::new(), Vec::new());
+        for cell in own.unlisted_holders {
+            let message = format!(
+                "it has had a mirror or a mount of this cell; add it with `bramah cell add {cell} ADDRESSES`"
+            );
+            silent.push((cell, Error::NotFound { message }));
+        }
         let Some(own_ended) = own.ended else { return Ok((undone, silent)) };
         let mirrors = own.mirrors.into_iter().map(|mirror| (mirror.target, u64::MAX));
         let known = mirrors.chain(own_ended.mirrors.into_iter().map(|ended| (ended.target, ended.revision)));

@@ -106,7 +106,7 @@ impl<'a> Collector<'a> {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
-            | Op::LiftFence => {}
+            | Op::LiftFence(_) => {}
         }
     }
 

@@ -30,6 +30,10 @@ impl State {
         effects: &mut Effects,
     ) -> Result<Reply, Failure> {
         match (self.mirror(id).cloned(), action) {
+            (_, Action::Declared { cell, history, holder, yielded }) => {
+                self.record_holder(&cell, holder.as_ref());
+                self.give_up((&cell, history), yielded, events, effects);
+            }
             (None, Action::Add { cell, source, summary, now_ms }) => {
                 let (new, upstream) =
                     (Mirror::new(id, target, cell, source, summary.history), summary.upstream.clone());
@@ -194,6 +198,20 @@ impl State {
         Ok(reply)
     }
 
+    /// The same as [`Action::HandOver`] for [`Pause::Rejoin`], without having asked the source.
+    pub(super) fn rejoin(
+        &mut self,
+        mirror: Mirror,
+        events: &mut Vec<Event>,
+        effects: &mut Effects,
+    ) -> Result<(), Refusal> {
+        if self.mirror(mirror.id).is_some() {
+            return Err(malformed());
+        }
+        let mirror = Mirror { current_ms: self.time_ms, ..mirror };
+        self.hand_over(paused(mirror, Pause::Rejoin), &Summary::default(), events, effects)
+    }
+
     /// Makes data read-only, and takes its locks and leases from their holders. Repeating it gives the mirror a new
     /// id, so that an earlier cancellation fails.
     fn hand_over(
@@ -245,16 +263,17 @@ impl State {
     }
 
     /// Closes the handles in a subtree that hold or await a lock, or keep an ephemeral node.
-    fn evict_holders(&mut self, top: &Path, events: &mut Vec<Event>) {
+    pub(super) fn evict_holders(&mut self, top: &Path, events: &mut Vec<Event>) {
         let is_ephemeral = |path| self.node(path).is_some_and(|node| node.ephemeral.is_some());
-        let within = self.handles.table.iter().filter(|(_, it)| it.path == *top || it.path.is_below(top));
+        let is_within = |path: &Path| (path == top || path.is_below(top)) && !is_always_own(path);
+        let within = self.handles.table.iter().filter(|(_, it)| is_within(&it.path));
         let evicted = within.filter(|(_, it)| it.place != Place::Apart || is_ephemeral(&it.path));
         let mut evicted: Vec<_> =
             evicted.map(|(who, it)| (matches!(it.place, Place::Holding { .. }), *who)).collect();
         // Waiters first, so that none of them gets a lock.
         evicted.sort_unstable();
         evicted.into_iter().for_each(|(_, who)| self.revoke_handle(who, events));
-        let left = self.subtree(top).filter(|(_, node)| node.ephemeral.is_some());
+        let left = self.subtree(top).filter(|(path, node)| node.ephemeral.is_some() && !is_always_own(path));
         for path in left.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
             match self.tree.node_mut(&path) {
                 Some(node) if matches!(node.kind, Kind::Directory { .. }) => node.ephemeral = None,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
+use super::holders::{Holder, Holding};
 use super::item::{Difference, append};
 use super::pieces::{self, PIECE_BYTES};
 use super::source::Summary;
@@ -58,6 +59,8 @@ pub enum Action {
     Past { at: Position, past: SourcePast },
     /// Records that the other cell has all the data that was handed over, which gives the mirror the revision 0.
     Confirm,
+    /// Replaces the record of a cell that has declared its holdings, and gives up some of them. It concerns no existing mirror.
+    Declared { cell: String, history: u64, holder: Option<Holder>, yielded: Vec<Holding> },
 }
 
 impl Mirror {
@@ -141,7 +144,11 @@ impl MirrorCommand {
             | Action::Pause
             | Action::Confirm
             | Action::Resume => Some(&self.target),
-            Action::Stage { .. } | Action::Step { .. } | Action::Report { .. } | Action::Past { .. } => None,
+            Action::Stage { .. }
+            | Action::Step { .. }
+            | Action::Report { .. }
+            | Action::Past { .. }
+            | Action::Declared { .. } => None,
         }
     }
 
@@ -153,7 +160,8 @@ impl MirrorCommand {
             | Action::Pause
             | Action::Resume
             | Action::Confirm
-            | Action::Past { .. } => LAPSE_VERSION,
+            | Action::Past { .. }
+            | Action::Declared { .. } => LAPSE_VERSION,
             Action::Add { .. }
             | Action::Remove
             | Action::Promote
@@ -164,6 +172,11 @@ impl MirrorCommand {
         }
     }
 
+    /// The data that the command gives up to another cell.
+    pub fn yielded(&self) -> &[Holding] {
+        if let Action::Declared { yielded, .. } = &self.action { yielded } else { &[] }
+    }
+
     pub(crate) fn may_take_long(&self) -> bool {
         match &self.action {
             Action::Add { .. }
@@ -172,6 +185,7 @@ impl MirrorCommand {
             | Action::TakeOver { .. }
             | Action::HandOver { .. } => true,
             Action::Step { pieces, rest, .. } => *pieces > 0 || rest.len() > SMALL_STEP_BYTES,
+            Action::Declared { yielded, .. } => !yielded.is_empty(),
             Action::Resume => matches!(self.target, Scope::Keys(_)),
             Action::Resync { .. }
             | Action::Stage { .. }

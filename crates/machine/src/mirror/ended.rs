@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::item::{append, range_of};
+use crate::cell_map::is_always_own;
 use crate::mirror_table::{Mirror, Scope};
 use crate::version::LAPSE_VERSION;
 use crate::{Path, Principal, State};
@@ -29,6 +30,8 @@ pub struct EndedMirror {
     pub revision: u64,
     /// How it has ended.
     pub end: End,
+    /// The id of the history that the source had.
+    pub history: u64,
 }
 
 /// How a mirror ends. The order is part of the durable format.
@@ -39,7 +42,7 @@ pub enum End {
     Promotion,
     /// Its data became writable, and its source read-only.
     Switch,
-    /// Its data was deleted.
+    /// It left nothing that its source has lost.
     Removal,
 }
 
@@ -64,19 +67,11 @@ impl State {
         }
     }
 
-    fn current_ends(&self) -> impl Iterator<Item = EndedMirror> {
+    pub(super) fn current_ends(&self) -> impl Iterator<Item = EndedMirror> {
         let is_current = |ended: &EndedMirror| {
             self.mirrors().all(|it| it.cell != ended.cell || !it.target.overlaps(&ended.target))
         };
-        self.ended_records().map(|(_, ended)| ended).filter(is_current)
-    }
-
-    fn ended_records(&self) -> impl Iterator<Item = (&Path, EndedMirror)> {
-        let following = self.tree.nodes.range(Path::internal(RECORDS)..).map(|(path, _)| path);
-        let read = |path| postcard::from_bytes(&self.tree.contents(path).ok()?.contents).ok();
-        following
-            .take_while(|path| path.as_str().starts_with(RECORDS))
-            .filter_map(move |path| Some((path, read(path)?)))
+        self.records_in(RECORDS).map(|(_, ended)| ended).filter(is_current)
     }
 
     /// Replaces the records of the same source that overlap the mirror.
@@ -84,10 +79,13 @@ impl State {
         if self.version < LAPSE_VERSION {
             return;
         }
-        let Mirror { id, target, cell, source, revision, .. } = mirror;
+        // Each cell keeps its own registry, so the promotion of a copy takes nothing over.
+        let end =
+            if matches!(&mirror.source, Scope::Tree(top) if is_always_own(top)) { End::Removal } else { end };
+        let Mirror { id, target, cell, source, revision, history, .. } = mirror;
         let revision = revision.filter(|_| end == End::Switch).unwrap_or(self.revision_of(&target));
         let (mut dropped, kept): (Vec<_>, Vec<_>) = self
-            .ended_records()
+            .records_in::<EndedMirror>(RECORDS)
             .map(|(path, ended)| (path.clone(), ended))
             .partition(|(_, ended)| ended.target.overlaps(&target) && ended.cell == cell);
         if kept.len() >= MAX_RECORDS {
@@ -97,7 +95,7 @@ impl State {
             self.tree.nodes.remove(&path);
         }
         let mut encoded = Vec::new();
-        append(&EndedMirror { target, cell, source, revision, end }, &mut encoded);
+        append(&EndedMirror { target, cell, source, revision, end, history }, &mut encoded);
         self.write_internal(Path::internal(&format!("{RECORDS}{id}")), encoded.into());
     }
 }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 
 use super::item::append;
 use crate::mirror_table::Mirror;
@@ -38,6 +39,15 @@ impl State {
             self.mirrors.0.insert(mirror.id, Arc::new(mirror));
         }
         Ok(())
+    }
+
+    /// The decoded files whose names have this prefix.
+    pub(super) fn records_in<T: DeserializeOwned>(&self, prefix: &str) -> impl Iterator<Item = (&Path, T)> {
+        let following = self.tree.nodes.range(Path::internal(prefix)..).map(|(path, _)| path);
+        let read = |path| postcard::from_bytes(&self.tree.contents(path).ok()?.contents).ok();
+        following
+            .take_while(move |path| path.as_str().starts_with(prefix))
+            .filter_map(move |path| Some((path, read(path)?)))
     }
 
     /// Records a mirror. Its pieces were meant for the previous record, and are dropped.

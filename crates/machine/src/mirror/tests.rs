@@ -10,6 +10,8 @@ use crate::{
     Quota, Refusal, Request, SetAcl, SetContents, SetQuota, Txn, TxnOperation,
 };
 
+mod holders;
+
 const ID: u64 = 7;
 
 fn tree(top: &str) -> Scope {

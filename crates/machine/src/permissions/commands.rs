@@ -21,7 +21,7 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::RecordLapses(_)
         | Op::BeginTimeline(_)
         | Op::SetSpare(_)
-        | Op::LiftFence
+        | Op::LiftFence(_)
             if *sender != Identity::Anonymous =>
         {
             Err(Refusal::Invalid(Invalid::LeadersAlone))
@@ -35,7 +35,7 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::RecordLapses(_)
         | Op::BeginTimeline(_)
         | Op::SetSpare(_)
-        | Op::LiftFence => Ok(()),
+        | Op::LiftFence(_) => Ok(()),
     }
 }
 
@@ -126,7 +126,7 @@ impl Permissions<'_> {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
-            | Op::LiftFence => Ok(()),
+            | Op::LiftFence(_) => Ok(()),
         }
     }
 
@@ -144,7 +144,7 @@ impl Permissions<'_> {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
-            | Op::LiftFence => self.permit_op(op),
+            | Op::LiftFence(_) => self.permit_op(op),
         }
     }
 

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use crate::Path;
 use crate::planted::{self, Bug};
 use crate::version::LAPSE_VERSION;
+use crate::{Path, Refusal};
 
 /// The fence is this [internal](Path::is_internal) file.
 const FENCE: &str = "/ls/fence";
@@ -16,23 +16,36 @@ const FENCE: &str = "/ls/fence";
 /// Lets a restored cell accept changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
-pub struct LiftFence;
+pub struct LiftFence {
+    /// An operator has decided, so that no [holder](State::holders_in_doubt) keeps the fence up.
+    pub overrules: bool,
+}
+
+impl LiftFence {
+    pub(crate) fn apply(self, state: &mut State) -> Result<(), Refusal> {
+        if let Some(cell) = state.holders_in_doubt().first().filter(|_| !self.overrules) {
+            return Err(Refusal::invalid(format!("the cell {cell} may have taken over data of this cell")));
+        }
+        state.lift_fence();
+        Ok(())
+    }
+}
 
 #[doc(hidden)]
 impl State {
     /// Sets the fence of a new cell with this name, if it succeeds a cell that knew others. A copy under another name succeeds nobody.
     pub fn fence_as(&mut self, name: &str) {
         self.lift_fence();
-        if self.cell_map.name == name && !self.cell_map.cells.is_empty() && !planted::is(Bug::RestoreUnfenced)
-        {
-            self.write_internal(Path::internal(FENCE), Bytes::new());
+        let knew_others =
+            self.doubt_holders(name) || (self.cell_map.name == name && !self.cell_map.cells.is_empty());
+        if knew_others && !planted::is(Bug::RestoreUnfenced) {
+            self.raise_fence();
         }
     }
 
     /// Whether the cell has a fence, which takes effect with cell version 6.
     pub fn has_fence(&self) -> bool {
-        // Most cells list no other, and save the look-up.
-        !self.cell_map.cells.is_empty() && self.node(&Path::internal(FENCE)).is_some()
+        self.has_fence
     }
 
     /// Whether the cell refuses to change data that another cell could own.
@@ -50,7 +63,19 @@ impl State {
         }
     }
 
+    /// For a state that was read from a snapshot.
+    pub(crate) fn load_fence(&mut self) {
+        self.has_fence = self.node(&Path::internal(FENCE)).is_some();
+    }
+
+    pub(crate) fn raise_fence(&mut self) {
+        self.write_internal(Path::internal(FENCE), Bytes::new());
+        self.has_fence = true;
+    }
+
     pub(crate) fn lift_fence(&mut self) {
         self.tree.nodes.remove(&Path::internal(FENCE));
+        self.has_fence = false;
+        self.waive_holders();
     }
 }

@@ -18,7 +18,7 @@ impl State {
         self.timelines.begin(begin.id, [revision, self.keyspace.store().revision().unsigned_abs()]);
     }
 
-    fn recent_restart(&self) -> Option<Restart> {
+    pub(crate) fn recent_restart(&self) -> Option<Restart> {
         self.timelines.restart.filter(|restart| self.time_ms < restart.until_ms)
     }
 

@@ -1,4 +1,4 @@
-//! Lifts the fence of a restored cell once all listed cells have shown that they took over nothing. Otherwise the operator
+//! Lifts the fence of a restored cell once all listed cells and all holders have shown that they took over nothing. Otherwise the operator
 //! decides, with `bramah cell resume`.
 
 use std::time::Duration;
@@ -13,11 +13,12 @@ use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
 use bramah_wire::v1::{self, CallRequest, Failure};
 use futures_util::future::try_join_all;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::Mirrors;
 use super::dialer::ask_any;
 use super::messages::{from_status, refused, unavailable};
+use crate::front::LOOK_EVERY;
 use crate::front::translate::{invalid, propose_failure};
 
 /// The other cells are asked at least this often.
@@ -28,27 +29,33 @@ impl Mirrors {
     pub(super) async fn examine_fence(&self) {
         let cell = &self.front.cell;
         let (mut backoff, mut reminder) = (Backoff::up_to(MAX_PAUSE), Reminder::default());
-        while cell.read(State::has_fence) {
-            if cell.read(State::is_fenced)
-                && let Err(Failure { message, .. }) = self.lift_if_unclaimed().await
-                && reminder.is_due()
-            {
-                tracing::warn!("this restored cell is read-only until `bramah cell resume`: {message}");
+        loop {
+            if !cell.read(State::is_fenced) {
+                backoff.reset();
+                sleep(LOOK_EVERY).await;
+            } else if let Err(Failure { message, .. }) = self.lift_if_unclaimed().await {
+                if reminder.is_due() {
+                    tracing::warn!("this restored cell is read-only until `bramah cell resume`: {message}");
+                }
+                backoff.wait().await;
             }
-            backoff.wait().await;
         }
     }
 
     async fn lift_if_unclaimed(&self) -> Result<(), Failure> {
-        let (own, deadline) =
-            (self.front.cell.read(|state| state.cell_map().clone()), Instant::now() + DUTY_LIMIT);
+        let (own, doubted) =
+            self.front.cell.read(|state| (state.cell_map().clone(), state.holders_in_doubt()));
+        if let Some(cell) = doubted.first() {
+            return Err(invalid(&format!("the cell {cell} has not shown that it took over nothing")));
+        }
+        let deadline = Instant::now() + DUTY_LIMIT;
         let own = &*own;
         try_join_all(own.cells.iter().map(|KnownCell { name, addresses, .. }| {
             let check = move |address: String| async move { self.check_unclaimed(own, name, &address).await };
             ask_any(name, addresses.clone(), deadline, check)
         }))
         .await?;
-        self.lift_fence(Instant::now() + DUTY_LIMIT).await
+        self.lift_fence(false, Instant::now() + DUTY_LIMIT).await
     }
 
     /// Both calls exist in the last release, which has no switches.
@@ -88,9 +95,10 @@ impl Mirrors {
         }
     }
 
-    pub(super) async fn lift_fence(&self, deadline: Instant) -> Result<(), Failure> {
-        let outcome =
-            lift_fence(&self.front.cell, deadline).await.map_err(|error| propose_failure(&error))?;
+    pub(super) async fn lift_fence(&self, overrules: bool, deadline: Instant) -> Result<(), Failure> {
+        let outcome = lift_fence(&self.front.cell, overrules, deadline)
+            .await
+            .map_err(|error| propose_failure(&error))?;
         outcome.map_err(|refusal| refused(&refusal))?;
         tracing::info!("this restored cell accepts changes now");
         Ok(())

@@ -2,7 +2,6 @@
 //!
 //! Nothing here must be exclusive: the state refuses a step that does not begin where the mirror is.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,13 +13,11 @@ use bramah_machine::planted::{self, Bug};
 use bramah_wire::v1::Failure;
 use bramah_wire::v1::failure::Code;
 use tokio::time::{Instant, sleep};
-use tokio_util::task::AbortOnDropHandle;
 
 use super::Mirrors;
 use super::dialer::{addresses_of, at_source, more_telling};
 use super::messages::{is_transient, refused, unavailable, wire_source};
 use super::pull::Step;
-use crate::front::LOOK_EVERY;
 use crate::identity::authenticator::Identity;
 
 /// The longest pause after a large difference that was fetched in vain.
@@ -56,35 +53,26 @@ impl Mirrors {
             () = self.front.stopped() => {}
             () = while_leading(self.front.cell.leadership(), |_| self.run_updaters()) => {}
             () = while_leading(self.front.cell.leadership(), |_| self.examine_fence()) => {}
+            () = while_leading(self.front.cell.leadership(), |_| self.declare_to_all()) => {}
         }
     }
 
-    /// Keeps one task for each mirror. Dropping this ends them.
     async fn run_updaters(self: &Arc<Self>) {
-        let (cell, mut running) = (&self.front.cell, BTreeMap::<u64, AbortOnDropHandle<()>>::new());
-        loop {
+        let cell = &self.front.cell;
+        let wanted = || {
             let mut wanted: Vec<u64> =
                 cell.read(|state| state.mirrors().filter(|it| !it.is_stopped).map(|it| it.id).collect());
             if planted::is(Bug::DeadCellBlocks) {
                 let interrupted = cell.view().mirrors().find(|it| !it.trouble.is_empty()).map(|it| it.id);
                 wanted.retain(|id| interrupted.is_none_or(|first| first == *id));
             }
-            running.retain(|id, task| wanted.contains(id) && !task.is_finished());
-            for id in wanted {
-                running.entry(id).or_insert_with(|| {
-                    let (mirrors, turn) = (Arc::clone(self), usize::from(id as u8));
-                    let updater = Updater {
-                        mirrors,
-                        id,
-                        turn,
-                        last_step: Instant::now(),
-                        reminder: Reminder::default(),
-                    };
-                    AbortOnDropHandle::new(tokio::spawn(updater.run()))
-                });
-            }
-            sleep(LOOK_EVERY).await;
-        }
+            wanted
+        };
+        let update = |id: u64| {
+            let (mirrors, turn) = (Arc::clone(self), usize::from(id as u8));
+            Updater { mirrors, id, turn, last_step: Instant::now(), reminder: Reminder::default() }.run()
+        };
+        super::keep_tasks(wanted, update).await;
     }
 }
 

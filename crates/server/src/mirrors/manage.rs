@@ -41,11 +41,17 @@ impl Mirrors {
             let history = self.survey_among(source, request.addresses, deadline).await?.summary.history;
             return Ok(ChangeReply { history, ..ChangeReply::default() });
         }
+        if verb == Verb::Declare {
+            return self
+                .take_declaration(by, sender, request, deadline)
+                .await
+                .map(|()| ChangeReply::default());
+        }
         if verb == Verb::LiftFence {
             let root = Scope::Tree(Path::root());
             self.permit(by, &root)?;
             if self.front.cell.read(State::is_fenced) {
-                self.lift_fence(deadline).await?;
+                self.lift_fence(true, deadline).await?;
                 self.record(sender, "lift_fence", &root);
             }
             return Ok(ChangeReply::default());
@@ -105,7 +111,7 @@ impl Mirrors {
                 };
                 ("promote_mirror", self.at(&target)?.command(action))
             }
-            Verb::Unspecified | Verb::Identify | Verb::LiftFence => {
+            Verb::Unspecified | Verb::Identify | Verb::LiftFence | Verb::Declare => {
                 return Err(invalid("this replica is too old for the change; upgrade all replicas"));
             }
         };
@@ -205,7 +211,7 @@ impl Mirrors {
         Ok(self.compare(self.at(target)?, limits).await?.0)
     }
 
-    fn record(&self, sender: Sender, operation: &'static str, target: &Scope) {
+    pub(super) fn record(&self, sender: Sender, operation: &'static str, target: &Scope) {
         tracing::info!(principal = %sender.principal, mirror = %target, operation, "a mirror was changed");
         let mut change = Change { operation, ..Change::default() };
         match target {

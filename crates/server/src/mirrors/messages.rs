@@ -2,9 +2,12 @@
 
 use std::error::Error;
 
-use bramah_machine::mirror::{End, EndedMirror, MAX_SCOPE_BYTES, Mirror, Pause, Scope, SourceError};
+use bramah_machine::mirror::{
+    Declaration, End, EndedMirror, Holding, MAX_SCOPE_BYTES, Mirror, Pause, Scope, SourceError, Tenure,
+};
 use bramah_machine::{Path, QuotaKind, Refusal};
 use bramah_wire::mirrors as wire;
+use bramah_wire::mirrors::holding::Tenure as WireTenure;
 use bramah_wire::v1::Failure;
 use bramah_wire::v1::failure::Code;
 use bytes::Bytes;
@@ -74,6 +77,47 @@ pub(super) fn ended(
     }
 }
 
+pub(super) fn wire_declaration(Declaration { cell, history, holdings }: &Declaration) -> wire::Declaration {
+    let holding = |Holding { source, history, target, tenure }: &Holding| {
+        let (tenure, revision) = match *tenure {
+            Tenure::Mirrored => (WireTenure::Mirrored, 0),
+            Tenure::Mounted => (WireTenure::Mounted, 0),
+            Tenure::Promoted(revision) => (WireTenure::Promoted, revision),
+            Tenure::Switched(revision) => (WireTenure::Switched, revision),
+        };
+        let (source, target) = (Some(wire_scope(source)), Some(wire_scope(target)));
+        wire::Holding { source, history: *history, target, tenure: tenure.into(), revision }
+    };
+    wire::Declaration {
+        cell: cell.clone(),
+        history: *history,
+        holdings: holdings.iter().map(holding).collect(),
+    }
+}
+
+/// Reads a declaration to the cell with this name.
+pub(super) fn declaration(
+    wire::Declaration { cell, history, holdings }: wire::Declaration,
+    name: &str,
+) -> Result<Declaration, Failure> {
+    let holding = |it: wire::Holding| {
+        let tenure = match it.tenure() {
+            WireTenure::Mirrored => Tenure::Mirrored,
+            WireTenure::Mounted => Tenure::Mounted,
+            WireTenure::Promoted => Tenure::Promoted(it.revision),
+            WireTenure::Switched => Tenure::Switched(it.revision),
+        };
+        Ok(Holding {
+            source: scope(it.source, name)?,
+            history: it.history,
+            target: scope(it.target, &cell)?,
+            tenure,
+        })
+    };
+    let holdings = holdings.into_iter().map(holding).collect::<Result<_, Failure>>()?;
+    Ok(Declaration { cell, history, holdings })
+}
+
 pub(super) fn encode(value: &impl Serialize) -> Result<Bytes, Failure> {
     postcard::to_stdvec(value).map(Bytes::from).map_err(|error| failure(Code::Internal, error.to_string()))
 }
@@ -86,13 +130,14 @@ pub(super) fn refused(refusal: &Refusal) -> Failure {
     let Refusal::QuotaExceeded { path, directory, what, allowed, .. } = refusal else {
         return translate::refused(refusal);
     };
-    let limited = if path.is_root() { "the keyspace" } else { directory.as_str() };
     let unit = if *what == QuotaKind::Nodes { "nodes" } else { "bytes" };
     let memory =
         if directory.is_root() && *what == QuotaKind::Bytes { " or the memory of the replicas" } else { "" };
+    // The keyspace has no quota of its own, but gets what the tree leaves.
+    let limit =
+        if path.is_root() { "the room for keys".to_owned() } else { format!("the quota of {directory}") };
     let why = format!(
-        "the source does not fit into the quota of {limited}, {allowed} {unit}; raise the quota of {directory}{memory}, \
-         or mirror less"
+        "the source does not fit into {limit}, {allowed} {unit}; raise the quota of {directory}{memory}, or mirror less"
     );
     failure(Code::QuotaExceeded, why)
 }

@@ -4,6 +4,7 @@ mod messages;
 mod dialer;
 mod survey;
 mod fence;
+mod declarations;
 mod pull;
 mod follow;
 mod source;
@@ -11,6 +12,7 @@ mod listing;
 mod comparison;
 mod manage;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
@@ -20,11 +22,13 @@ use bramah_machine::{Answer, Request};
 use bramah_wire::v1::Failure;
 use bramah_wire::v1::failure::Code;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) use dialer::Dialer;
 pub(crate) use messages::to_status;
 
+use crate::front::LOOK_EVERY;
 use crate::front::calls::Front;
 use crate::front::translate;
 use crate::identity::authenticator::Identity;
@@ -74,5 +78,21 @@ impl Mirrors {
         let outcomes =
             outcomes.await.map_err(|_| lost())?.map_err(|error| translate::propose_failure(&error))?;
         outcomes.list.into_iter().next().ok_or_else(lost)?.map_err(|refusal| messages::refused(&refusal))
+    }
+}
+
+/// Keeps one task running for each key that is wanted. Dropping this ends them.
+async fn keep_tasks<K: Ord + Clone, F: Future<Output = ()> + Send + 'static>(
+    wanted: impl Fn() -> Vec<K>,
+    task: impl Fn(K) -> F,
+) {
+    let mut running = BTreeMap::<K, AbortOnDropHandle<()>>::new();
+    loop {
+        let wanted = wanted();
+        running.retain(|key, task| wanted.contains(key) && !task.is_finished());
+        for key in wanted {
+            running.entry(key.clone()).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(task(key))));
+        }
+        sleep(LOOK_EVERY).await;
     }
 }

@@ -91,13 +91,18 @@ impl Mirrors {
 
     /// Checks that this is the cell, and that this replica is up to date.
     async fn check_addressed(&self, identity: &Identity, cell: &str) -> Result<(), Failure> {
+        self.check_name(cell)?;
+        self.front.read_barrier_for(identity, Instant::now() + CONFIRM_LIMIT).await?;
+        self.check_version()
+    }
+
+    pub(super) fn check_name(&self, cell: &str) -> Result<(), Failure> {
         let own = self.front.cell.name();
         if cell != own {
             let why = format!("this address belongs to the cell {own}; correct the list of cells");
             return Err(failure(Code::InvalidArgument, why));
         }
-        self.front.read_barrier_for(identity, Instant::now() + CONFIRM_LIMIT).await?;
-        self.check_version()
+        Ok(())
     }
 
     pub(super) fn check_version(&self) -> Result<(), Failure> {

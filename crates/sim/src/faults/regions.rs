@@ -11,6 +11,7 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
         Incident::RestoredStandby,
         Incident::RolledBackSource,
         Incident::RolledBackStandby,
+        Incident::RolledBackSwitch,
     ];
     incidents.into_iter().map(|incident| Box::new(incident) as _).collect()
 }
@@ -33,6 +34,7 @@ impl Fault for Incident {
             Incident::RestoredStandby => "restored standby",
             Incident::RolledBackSource => "rolled-back source",
             Incident::RolledBackStandby => "rolled-back standby",
+            Incident::RolledBackSwitch => "rolled-back switch",
         }
     }
 
@@ -49,6 +51,9 @@ impl Fault for Incident {
                 "its mirrors would undo the restore, or it would take writes again (guarantee I-3)"
             }
             Incident::RolledBackSource => "only the timeline shows that the mirror has more (guarantee I-3)",
+            Incident::RolledBackSwitch => {
+                "only the other cell knows that it has the data now (guarantee M-3)"
+            }
             Incident::RolledBackStandby => {
                 "the mirror must catch up from a position that it had already passed"
             }

@@ -188,6 +188,7 @@ fn clients_run_through_all_incidents_of_two_regions() {
         "restored standby",
         "rolled-back source",
         "rolled-back standby",
+        "rolled-back switch",
     ] {
         assert_eq!(report["faults"][fault], 1, "{fault}: {report}");
     }

@@ -111,6 +111,9 @@ pub struct MirrorList {
     /// This cell was restored, and is read-only until it knows that no other cell has taken over its data.
     #[prost(bool, tag = "4")]
     pub fenced: bool,
+    /// With `fenced`: cells that may have done so, and that cannot be asked because they are not in the list of cells.
+    #[prost(string, repeated, tag = "5")]
+    pub unlisted_holders: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The last mirror of each target that has none now.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -147,7 +150,7 @@ pub struct WaitRequest {
     #[prost(uint64, tag = "3")]
     pub revision: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeRequest {
     #[prost(uint32, tag = "1")]
     pub deadline_ms: u32,
@@ -166,6 +169,9 @@ pub struct ChangeRequest {
     /// Unless it is 0, only the mirror with this id is changed, so a late request leaves its successor alone.
     #[prost(fixed64, tag = "7")]
     pub id: u64,
+    /// For DECLARE.
+    #[prost(message, optional, tag = "8")]
+    pub declaration: ::core::option::Option<Declaration>,
 }
 /// Nested message and enum types in `ChangeRequest`.
 pub mod change_request {
@@ -205,6 +211,8 @@ pub mod change_request {
         Rejoin = 13,
         /// Ends the state `fenced`. It needs no target.
         LiftFence = 14,
+        /// Another cell tells what it holds of the cell that `source` names. The caller needs no right to change the members.
+        Declare = 15,
     }
     impl Verb {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -228,6 +236,7 @@ pub mod change_request {
                 Self::TakeOver => "TAKE_OVER",
                 Self::Rejoin => "REJOIN",
                 Self::LiftFence => "LIFT_FENCE",
+                Self::Declare => "DECLARE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -248,6 +257,78 @@ pub mod change_request {
                 "TAKE_OVER" => Some(Self::TakeOver),
                 "REJOIN" => Some(Self::Rejoin),
                 "LIFT_FENCE" => Some(Self::LiftFence),
+                "DECLARE" => Some(Self::Declare),
+                _ => None,
+            }
+        }
+    }
+}
+/// All that a cell holds of another one.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Declaration {
+    /// The name of the cell that declares it, and the id of its history.
+    #[prost(string, tag = "1")]
+    pub cell: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub history: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub holdings: ::prost::alloc::vec::Vec<Holding>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Holding {
+    /// The data in the cell that it came from, and the id of the history that this cell had.
+    #[prost(message, optional, tag = "1")]
+    pub source: ::core::option::Option<Scope>,
+    #[prost(fixed64, tag = "2")]
+    pub history: u64,
+    #[prost(message, optional, tag = "3")]
+    pub target: ::core::option::Option<Scope>,
+    #[prost(enumeration = "holding::Tenure", tag = "4")]
+    pub tenure: i32,
+    /// For PROMOTED and SWITCHED: as in EndedMirror.
+    #[prost(uint64, tag = "5")]
+    pub revision: u64,
+}
+/// Nested message and enum types in `Holding`.
+pub mod holding {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Tenure {
+        Mirrored = 0,
+        Mounted = 1,
+        Promoted = 2,
+        Switched = 3,
+    }
+    impl Tenure {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Mirrored => "MIRRORED",
+                Self::Mounted => "MOUNTED",
+                Self::Promoted => "PROMOTED",
+                Self::Switched => "SWITCHED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "MIRRORED" => Some(Self::Mirrored),
+                "MOUNTED" => Some(Self::Mounted),
+                "PROMOTED" => Some(Self::Promoted),
+                "SWITCHED" => Some(Self::Switched),
                 _ => None,
             }
         }

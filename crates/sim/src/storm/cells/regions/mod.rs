@@ -39,9 +39,11 @@ pub(crate) enum Incident {
     RestoredStandby,
     RolledBackSource,
     RolledBackStandby,
+    /// The former source is rolled back to before a switch.
+    RolledBackSwitch,
 }
 
-/// What happens between a backup and its restore.
+/// What happens between a backup and its restore, or a copy of the disks and the rollback.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Meanwhile {
     Nothing,
@@ -124,13 +126,20 @@ impl Storm {
                 self.operate(cell, Task::Resume);
             }
             Incident::RolledBackSource => {
-                let copied = self.roll_back(source);
+                let copied = self.roll_back(source, Meanwhile::Nothing);
                 self.expect_stopped_mirrors(copied);
                 self.fail_over();
             }
             Incident::RolledBackStandby => {
-                self.roll_back(standby);
+                self.roll_back(standby, Meanwhile::Nothing);
                 self.run_for(LOCK_DELAY_MS);
+            }
+            Incident::RolledBackSwitch => {
+                self.roll_back(source, Meanwhile::Switch);
+                let failure = format!("{source} did not give up the data that it had switched");
+                self.demand(CONVERGENCE_LIMIT_MS, &failure, |it| it.mirrors_are(|mirror| mirror.is_stopped));
+                self.run_for(LOCK_DELAY_MS);
+                self.operate(source, Task::Resume);
             }
         }
         self.regions.record.excuse(false);
@@ -189,8 +198,11 @@ impl Storm {
     }
 
     /// Puts the disks of a cell back. Returns the counter that the standby has now.
-    fn roll_back(&mut self, cell: &'static str) -> u64 {
+    fn roll_back(&mut self, cell: &'static str, meanwhile: Meanwhile) -> u64 {
         let disks: Vec<_> = self.replicas_of(cell).map(|replica| replica.disk.copy()).collect();
+        if meanwhile != Meanwhile::Nothing {
+            self.switch_regions();
+        }
         self.expect_work("before a rollback");
         self.stop_region(cell);
         self.run_for(1_000);

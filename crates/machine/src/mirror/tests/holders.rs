@@ -1,0 +1,138 @@
+//! Declarations of west to an east that has lost its past (guarantee M-3).
+
+use super::*;
+use crate::map_change::WriteMap;
+use crate::state::LiftFence;
+use crate::timeline::BeginTimeline;
+
+fn write_map(cell: &mut Cell, text: &str) {
+    let write = WriteMap { text: text.to_owned().into(), if_generation: Some(cell.state.map_generation()) };
+    write.apply(&mut cell.state, &mut Vec::new()).unwrap();
+}
+
+/// Only west lists the other cell.
+fn pair(source: Scope, target: Scope) -> Pair {
+    let mut pair = Pair::new(source, target);
+    write_map(&mut pair.west, "self west 0\ncell east 1 e:1\n");
+    pair
+}
+
+/// Returns whether that took a log entry.
+fn declare_as(pair: &mut Pair, principal: &Principal) -> Result<bool, Refusal> {
+    let holdings = pair.west.state.holdings_of("east").unwrap();
+    let declaration = Declaration { cell: "west".into(), history: 2, holdings };
+    let command = pair.east.state.answer_declaration("east", principal, &declaration)?;
+    Ok(command.map(|command| pair.east.run(command.into()).unwrap()).is_some())
+}
+
+fn declare(pair: &mut Pair) -> bool {
+    declare_as(pair, &Principal::anonymous()).unwrap()
+}
+
+fn restore(pair: &mut Pair, backup: &crate::State, name: &str) {
+    let mut state = backup.clone();
+    state.fence_as(name);
+    state.begin_history(3, NOW_MS - 1).unwrap();
+    pair.east.state = reloaded(&state);
+}
+
+fn lift(pair: &mut Pair, overrules: bool) -> bool {
+    LiftFence { overrules }.apply(&mut pair.east.state).is_ok()
+}
+
+#[test]
+fn a_source_remembers_a_cell_that_it_does_not_list_until_that_holds_nothing() {
+    let mut pair = pair(tree("/s"), tree("/m"));
+    let early = pair.east.state.clone();
+    assert_eq!([declare(&mut pair), declare(&mut pair)], [true, false]);
+    let (backup, mut archived) = (pair.east.state.clone(), early.clone());
+    archived.keep_commitments(&backup.commitments());
+    for (backup, name, is_fenced) in
+        [(&early, "east", false), (&backup, "trial", false), (&archived, "east", true)]
+    {
+        restore(&mut pair, backup, name);
+        assert_eq!(pair.east.state.is_fenced(), is_fenced);
+    }
+    assert!(!lift(&mut pair, false));
+    declare(&mut pair);
+    assert!(lift(&mut pair, false));
+
+    pair.act(Action::Remove).unwrap();
+    declare(&mut pair);
+    let later = pair.east.state.clone();
+    restore(&mut pair, &later, "east");
+    assert!(!pair.east.state.is_fenced());
+}
+
+#[test]
+fn a_promotion_stops_a_restored_source_but_not_a_running_one() {
+    let mut pair = pair(tree("/s"), tree("/m"));
+    pair.act(take_over(None)).unwrap();
+    declare(&mut pair);
+    pair.east.run(write("/s/a", "2")).unwrap();
+    let backup = pair.east.state.clone();
+    for is_heard in [true, false] {
+        restore(&mut pair, &backup, "east");
+        assert!(!is_heard || declare(&mut pair));
+        assert!(!lift(&mut pair, false) && lift(&mut pair, true));
+        declare(&mut pair);
+        pair.east.run(write("/s/a", "the operator has decided")).unwrap();
+    }
+}
+
+#[test]
+fn a_backup_that_knows_nothing_gives_up_what_was_taken_and_keeps_the_rest() {
+    for scope in [tree("/s"), keys("k")] {
+        let mut pair = pair(scope.clone(), scope.clone());
+        let backup = pair.east.state.clone();
+        pair.act(take_over(None)).unwrap();
+        restore(&mut pair, &backup, "east");
+        assert!(declare(&mut pair));
+        let mirror = pair.east.state.mirrors().next().unwrap();
+        assert_eq!((&mirror.target, mirror.pause, mirror.history), (&scope, Some(Pause::Rejoin), 2));
+        pair.east.run(write("/own", "1")).unwrap();
+    }
+}
+
+#[test]
+fn a_new_cell_with_the_same_name_owes_nothing() {
+    let mut pair = pair(tree("/s"), tree("/m"));
+    pair.act(take_over(None)).unwrap();
+    pair.east = cell(3);
+    pair.east.state.history.began_empty = true;
+    declare(&mut pair);
+    pair.east.run(write("/s/a", "2")).unwrap();
+}
+
+#[test]
+fn a_forgotten_mount_raises_the_fence_and_ends_its_locks() {
+    let (east, west) = (cell(1), cell(2));
+    let mut pair = Pair { east, west, cursor: None };
+    write_map(&mut pair.west, "self west 0\ncell east 1 e:1\nmount closed east west /s\n");
+    assert_eq!(pair.west.state.holdings_of("east"), None, "east may not have closed it yet");
+    pair.west.run(create_directories("/s")).unwrap();
+    write_map(&mut pair.west, "self west 0\ncell east 1 e:1\nmount active east west /s\n");
+    pair.east.run(write("/s/a", "1")).unwrap();
+    let session = pair.east.open_session();
+    let handle = pair.east.open(session, "/s/a");
+    pair.east.acquire(session, handle).unwrap();
+    declare(&mut pair);
+    assert!(pair.east.state.is_fenced() && pair.east.state.handle(session, handle).is_none());
+    assert_eq!(pair.east.state.holders_in_doubt(), ["west"]);
+}
+
+#[test]
+fn a_reader_can_claim_data_only_after_a_restart_and_only_in_its_own_name() {
+    let mut pair = pair(tree("/s"), tree("/m"));
+    pair.east.run(write("/acl/admins", "ann")).unwrap();
+    let names = AclNames { change_acl: "admins".into(), ..AclNames::default() };
+    pair.east.run(Command::SetAcl(SetAcl { path: path("/"), names, if_generation: None })).unwrap();
+    declare(&mut pair);
+    pair.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms: None, is_switch: true }).unwrap();
+    let (reader, other) = (Principal::anonymous(), Principal::with_checked_name("bob"));
+    assert!(matches!(declare_as(&mut pair, &reader), Err(Refusal::NotPermitted { .. })));
+    pair.east.state.begin_timeline(BeginTimeline { id: 1, after_restart: true });
+    assert!(matches!(declare_as(&mut pair, &other), Err(Refusal::NotPermitted { .. })));
+    assert!(declare(&mut pair));
+    assert_refused(&mut pair.east, write("/s/a", "2"), "read-only");
+}

@@ -1,0 +1,106 @@
+//! Tells other cells what this one holds of them, and answers what they tell it (guarantee M-3).
+//!
+//! A cell cannot know that its peer has lost its past, so it repeats the declaration. One without news causes no log entry.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_cell::internal::{Backoff, DUTY_LIMIT};
+use bramah_machine::Path;
+use bramah_machine::mirror::{Declaration, Scope};
+use bramah_wire::mirrors::change_request::Verb;
+use bramah_wire::mirrors::{ChangeRequest, Source};
+use bramah_wire::v1::Failure;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Mirrors;
+use super::dialer::{addresses_of, at_source};
+use super::messages::{self, from_status, is_transient, refused, unavailable};
+use crate::audit::Sender;
+use crate::identity::authenticator::Identity;
+
+/// How often a cell declares its holdings, and tries to reach one that is down.
+const DECLARE_EVERY: Duration = Duration::from_secs(1);
+/// The pause after a refusal. It is well within the lock-delay of a restored cell.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
+
+impl Mirrors {
+    /// Runs while this replica leads.
+    pub(super) async fn declare_to_all(self: &Arc<Self>) {
+        let sources = || {
+            let state = self.front.cell.view();
+            let listed = state.cell_map().cells.iter().map(|cell| cell.name.clone());
+            listed.filter(|cell| state.holdings_of(cell).is_some()).collect()
+        };
+        super::keep_tasks(sources, |cell| Arc::clone(self).declare_to(cell)).await;
+    }
+
+    async fn declare_to(self: Arc<Self>, cell: String) {
+        let (mut backoff, mut reported) = (Backoff::up_to(DECLARE_EVERY), false);
+        while let Ok(addresses) = self.front.cell.read(|state| addresses_of(state, &cell)) {
+            let mut refusals = Vec::new();
+            for address in &addresses {
+                let Err(failure) = self.declare_at(&cell, address).await;
+                refusals
+                    .extend((!is_transient(&failure)).then(|| at_source(&cell, address, failure).message));
+            }
+            let is_refused = refusals.len() == addresses.len();
+            if is_refused && !reported {
+                tracing::warn!("cannot tell another cell what this one holds of it: {}", refusals[0]);
+            }
+            reported = is_refused;
+            sleep(if is_refused { REFUSAL_PAUSE } else { backoff.fail() }).await;
+        }
+    }
+
+    async fn declare_at(&self, cell: &str, address: &str) -> Result<Infallible, Failure> {
+        let mut client = self.dialer.connect(cell, address).await?;
+        loop {
+            // A new leader may not have applied a promotion yet.
+            self.front.read_barrier(Instant::now() + DUTY_LIMIT).await?;
+            let declaration = self.front.cell.read(|state| {
+                addresses_of(state, cell).ok().filter(|all| all.iter().any(|one| one == address))?;
+                let (own, history) = (self.front.cell.name().to_owned(), state.history().id);
+                Some(Declaration { cell: own, history, holdings: state.holdings_of(cell)? })
+            });
+            let declaration = declaration.ok_or_else(|| unavailable("the list of cells was changed"))?;
+            let request = ChangeRequest {
+                verb: Verb::Declare.into(),
+                source: Some(Source { cell: cell.to_owned(), scope: None }),
+                declaration: Some(messages::wire_declaration(&declaration)),
+                ..ChangeRequest::default()
+            };
+            let answer = timeout(DUTY_LIMIT, client.change(request)).await;
+            answer.map_err(|_| unavailable("it did not answer in time"))?.map_err(from_status)?;
+            sleep(DECLARE_EVERY).await;
+        }
+    }
+
+    /// The caller has passed the read barrier.
+    pub(super) async fn take_declaration(
+        &self,
+        by: &Identity,
+        sender: Sender,
+        request: ChangeRequest,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let name = self.front.cell.name();
+        self.check_name(&request.source.unwrap_or_default().cell)?;
+        let declaration = messages::declaration(request.declaration.unwrap_or_default(), name)?;
+        let command = self.front.cell.view().answer_declaration(name, &by.principal, &declaration);
+        let Some(command) = command.map_err(|refusal| refused(&refusal))? else { return Ok(()) };
+        let yielded: Vec<Scope> = command.yielded().iter().map(|holding| holding.source.clone()).collect();
+        self.propose(by, command, deadline).await?;
+        for scope in &yielded {
+            tracing::warn!(
+                "the cell {} has taken over {scope}, which is read-only here now",
+                declaration.cell
+            );
+        }
+        if !yielded.is_empty() {
+            self.record(sender, "yield_to_cell", &Scope::Tree(Path::root()));
+        }
+        Ok(())
+    }
+}
