@@ -1,7 +1,9 @@
 //! Finds the route of a request (guarantee F-6).
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+
+// Requests only look keys up, and so cannot provoke collisions.
+use foldhash::HashMap;
 
 use crate::path::{is_dots, is_plain, readings, segments};
 use crate::route::{Backend, Route, Target};
@@ -52,7 +54,7 @@ impl Table {
     /// A table that sends all requests to one backend.
     pub fn single(backend: Backend) -> Table {
         let route = Route { to: vec![Target { backend, weight: 1 }], ..Route::default() };
-        Table { routes: vec![route], hosts: HashMap::new(), takes_all: true }
+        Table { routes: vec![route], hosts: HashMap::default(), takes_all: true }
     }
 
     /// The routes, in the order of the file.

@@ -64,10 +64,11 @@ pub(crate) fn handle(
                 Err(error) => break 'own Err(error),
             };
             let progress = body.as_ref().map(Arc::downgrade).unwrap_or_default();
-            let mut upstream = match forward::forward(&client, &plan, &head, body, &mut in_flight).await {
-                Ok(upstream) => upstream,
-                Err(error) => break 'own Err(error),
-            };
+            let mut upstream =
+                match forward::forward(&client, &plan, &head, body, begun.into(), &mut in_flight).await {
+                    Ok(upstream) => upstream,
+                    Err(error) => break 'own Err(error),
+                };
             routing::set_affinity(
                 route,
                 plan.affinity,

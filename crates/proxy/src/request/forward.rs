@@ -61,10 +61,10 @@ pub(crate) async fn forward(
     plan: &Plan<'_>,
     head: &request::Parts,
     body: Option<SharedBody>,
+    begun: Instant,
     in_flight: &mut InFlight,
 ) -> Result<UpstreamResponse, ErrorResponse> {
     let shared = &client.worker.shared;
-    let begun = Instant::now();
     let mut now = shared.clock.at(begun.into_std());
     let (directory, mut again) =
         choose(plan, now).ok_or_else(|| no_instance(&client.worker, PickError::NoInstances))?;
