@@ -17,12 +17,12 @@ const MANIFEST: &str = "crates/client/Cargo.toml";
 /// Timeout for one combination, including the check of all dependencies.
 const LONGEST: Duration = Duration::from_secs(30 * 60);
 
-/// The combinations that do not build, and how to reproduce each. Without `all`, it checks only the one without features.
-pub(crate) fn problems(root: &Path, all: bool) -> Result<Vec<String>> {
+/// The combinations that do not build, and how to reproduce each.
+pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
     let manifest =
         std::fs::read_to_string(root.join(MANIFEST)).with_context(|| format!("cannot read {MANIFEST}"))?;
     let mut problems = Vec::new();
-    for choice in choices(&manifest)?.into_iter().take(if all { usize::MAX } else { 1 }) {
+    for choice in choices(&manifest)? {
         let arguments: Vec<&str> = choice.iter().map(String::as_str).collect();
         let mut cargo = workspace::cargo(root, &arguments);
         // With this variable, cargo would enable the features that other crates of the workspace need, and

@@ -193,12 +193,10 @@ fn computing_steps<'a>(
     }
     steps.extend([
         Box::new(|| step("doc tests", || doc_tests(root))),
-        slow_step("features", extent, move || {
-            problems("features", features::problems(root, extent == Extent::Full))
-        }),
         slow_step("licences", extent, || licences(root)),
     ]);
     if extent == Extent::Full {
+        steps.push(slow_step("features", extent, || problems("features", features::problems(root))));
         let check = || problems("dependent", dependent::check(root).map(|()| Vec::new()));
         steps.push(slow_step("dependent", extent, check));
     }
