@@ -140,7 +140,9 @@ fn instances(registry: &Snapshot, backend: &Backend) -> Option<Vec<[String; 3]>>
 async fn instances_now(client: &Client, backend: &Backend) -> Result<Vec<[String; 3]>, Error> {
     Ok(match backend {
         Backend::Service { service, .. } => {
-            instances(&*client.registry().lookup(service).await?, backend).unwrap_or_default()
+            let snapshot = client.registry().lookup(service).await?;
+            super::service::unchecked(&client.registry(), &snapshot).await;
+            instances(&snapshot, backend).unwrap_or_default()
         }
         Backend::Leader(path) => Vec::from_iter(client.election(path).leader().await?.map(|leader| {
             [

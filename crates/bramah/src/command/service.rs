@@ -12,6 +12,7 @@ use super::connect::{client, long_client};
 use super::job::Signals;
 use super::table;
 use crate::cli::{InstanceArgs, InstanceName, ServiceCommand, Shared};
+use crate::log::{self, LogFormat};
 use crate::output::{Exit, Failure, Printer, until_reader_is_gone};
 
 /// All replicas of a cell at this version know of drains.
@@ -102,7 +103,7 @@ async fn is_unchecked(registry: &Registry, service: &str) -> bool {
 }
 
 /// The services whose checks nobody runs.
-async fn unchecked(registry: &Registry, snapshot: &Snapshot) -> Vec<Arc<str>> {
+pub(super) async fn unchecked(registry: &Registry, snapshot: &Snapshot) -> Vec<Arc<str>> {
     let mut found = Vec::new();
     for (service, instances) in &snapshot.services {
         if instances.values().any(|one| one.needs_checker()) && is_unchecked(registry, service).await {
@@ -311,6 +312,8 @@ fn shown(one: &Registered) -> String {
 
 /// Without a service, it checks all.
 async fn check(shared: &Shared, service: Option<&str>) -> Result<(), Failure> {
+    let format = if shared.is_json() { LogFormat::Json(serde_json::Map::new()) } else { LogFormat::Text };
+    log::start("warn,bramah_client::discovery::checker=info", format)?;
     let mut signals = Signals::install()?;
     let client = long_client(shared, "bramah service check").await?;
     let registry = client.registry();

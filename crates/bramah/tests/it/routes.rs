@@ -161,9 +161,10 @@ fn a_check_that_nobody_runs_is_reported_and_one_process_runs_all() {
     let proxy = Proxy::start(&cell, &["--service", "api", "--dns-listen", "127.0.0.1:0"]);
     let named = || dns(proxy.address("dns"), "primary.tag.api.service.test.internal").1;
     assert_eq!(named(), 1);
-    let _checker =
+    let checker =
         Replica::spawn(&mut bramah(&["--addresses", &cell.layout.addresses(), "service", "check", "--all"]));
     until(0, named);
+    until(true, || checker.log().contains("an instance's health changed"));
     let found = cell.json(&["service", "lookup", "api"]);
     assert!(
         found["unchecked"] == false && found["instances"][0]["instance"]["health"] == "critical",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bramah_wire::registry::{
-    CHECK_HOST, CHECK_PORT, CHECK_TLS, Check, Health, Instance, checks_path, instance_path,
+    CHECK_HOST, CHECK_PORT, CHECK_TLS, Check, Health, Instance, checks_path, instance_path, is_id,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -18,16 +18,19 @@ use super::follow::Follower;
 use super::health::HealthState;
 use super::probe::probe;
 use super::registered::Registered;
-use super::scan::Scope;
+use super::scan::{Scope, list};
 use super::snapshot::Snapshot;
 use super::watching::ServiceWatch;
 use crate::api::client::Client;
+use crate::api::files::DirectoryEntry;
 use crate::error::Error;
 
 /// How many checks a process runs at the same time.
 const MOST_PROBES: usize = 64;
 /// The pause after an error of the cell.
 const PAUSE: Duration = Duration::from_secs(1);
+/// How often a checker looks again at what only an operator can change: a quota, or an ACL that hides an instance.
+const REVIEW_EVERY: Duration = Duration::from_secs(10);
 
 /// The keys in the metadata of an instance that say why its check fails, and since when, in seconds since 1970.
 const FAILURE: &str = "check-failure";
@@ -98,7 +101,7 @@ pub(super) async fn check_services(client: &Client) -> Result<(), Error> {
         for service in snapshot.services.keys().filter(|service| is_wanted(service)) {
             running.entry(service.clone()).or_insert_with(|| {
                 let (client, service) = (client.clone(), service.clone());
-                tasks.spawn(async move { check_all(&client, &service).await })
+                tasks.spawn(async move { check_one_of_many(&client, &service).await })
             });
         }
         tokio::select! {
@@ -106,6 +109,30 @@ pub(super) async fn check_services(client: &Client) -> Result<(), Error> {
             Some(ended) = tasks.join_next() => ended.unwrap_or(Ok(()))?,
         }
     }
+}
+
+/// A refusal that concerns one service must not end the checks of the others.
+async fn check_one_of_many(client: &Client, service: &Arc<str>) -> Result<(), Error> {
+    let mut reported = None;
+    loop {
+        match check_all(client, service).await {
+            Err(error) if is_refusal(&error) => {
+                if reported.replace(error.clone()).as_ref() != Some(&error) {
+                    warn!(%service, %error, "the service cannot be checked from here");
+                }
+                tokio::time::sleep(REVIEW_EVERY).await;
+            }
+            ended => return ended,
+        }
+    }
+}
+
+/// Whether the error lasts until an operator changes a quota, an ACL or a mirror.
+fn is_refusal(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::QuotaExceeded { .. } | Error::PermissionDenied { .. } | Error::InvalidArgument { .. }
+    )
 }
 
 pub(super) async fn check_all(client: &Client, service: &Arc<str>) -> Result<(), Error> {
@@ -125,24 +152,55 @@ pub(super) async fn check_all(client: &Client, service: &Arc<str>) -> Result<(),
 /// The instances whose health the cell refuses to store.
 type Unstored = watch::Sender<BTreeSet<Arc<str>>>;
 
-/// Returns when the lock is lost. The lock tells readers that the health is true, so it is given up while some health cannot
-/// be stored. The checks go on meanwhile.
+/// Returns when the lock is to be taken again. It tells readers that the health is true, so it is given up while some
+/// instance is hidden, or its health cannot be stored. The checks go on without the lock then, and if there is no room for it.
 async fn check_under_lock(client: &Client, service: &Arc<str>) -> Result<(), Error> {
-    let lock = client.lock(checks_path(service)).parents().await?;
+    let lock = match client.lock(checks_path(service)).parents().await {
+        Err(error @ Error::QuotaExceeded { .. }) => Err(error),
+        lock => Ok(lock?),
+    };
     let watch = ServiceWatch::begin(client.clone(), Scope::Service(service.clone()), None).await?;
     let follower = Follower::begin(watch).await?;
     let (unstored, mut changes) = watch::channel(BTreeSet::new());
     let vouch = async {
+        let lock = match lock {
+            Ok(lock) => lock,
+            Err(error) => {
+                warn!(%service, %error, "the service is checked, but counts as unchecked");
+                return until_room_for_lock(client, service).await;
+            }
+        };
+        info!(%service, "checking the service");
         tokio::select! {
             reason = lock.lost() => return info!(%service, ?reason, "another client may now check the service"),
             _ = changes.wait_for(|ids| !ids.is_empty()) => {}
+            () = until_hidden(client, service, true) => {
+                warn!(%service, "this client may not read all instances, so the service counts as unchecked");
+            }
         }
         drop(lock);
+        until_hidden(client, service, false).await;
         let _ = changes.wait_for(BTreeSet::is_empty).await;
     };
     tokio::select! {
         () = vouch => Ok(()),
         ended = keep_checking(client, service, follower, &unstored) => ended,
+    }
+}
+
+async fn until_room_for_lock(client: &Client, service: &str) {
+    let attempt = || client.lock(checks_path(service)).parents().within(PAUSE);
+    while let Err(Error::QuotaExceeded { .. }) = attempt().await {
+        tokio::time::sleep(REVIEW_EVERY).await;
+    }
+}
+
+/// Waits until an ACL hides some instance from the client, or none. Hidden nodes cause no events, so this must ask.
+async fn until_hidden(client: &Client, service: &Arc<str>, is_any: bool) {
+    let is_hidden = |entry: &DirectoryEntry| entry.stat.instance == 0 && is_id(&entry.name);
+    let path = Scope::Service(service.clone()).path();
+    while !list(client, &path).await.is_ok_and(|(entries, _)| entries.iter().any(is_hidden) == is_any) {
+        tokio::time::sleep(REVIEW_EVERY).await;
     }
 }
 
@@ -232,18 +290,16 @@ async fn check_one(
         let health = verdict.health;
         let is_stored = health == *known.borrow();
         let failure = if is_stored { None } else { write(&client, &registered, &verdict).await.err() };
-        if let Some(error) = &failure {
+        let is_news = match &failure {
+            None => unstored.send_if_modified(|ids| ids.remove(id)),
+            Some(error) if is_refusal(error) => unstored.send_if_modified(|ids| ids.insert(id.clone())),
+            Some(_) => true,
+        };
+        if let Some(error) = failure.filter(|_| is_news) {
             warn!(%service, %id, %health, %error, "cannot store an instance's health; trying again");
         }
-        match failure {
-            None => unstored.send_if_modified(|ids| ids.remove(id)),
-            Some(
-                Error::QuotaExceeded { .. } | Error::PermissionDenied { .. } | Error::InvalidArgument { .. },
-            ) => unstored.send_if_modified(|ids| ids.insert(id.clone())),
-            Some(_) => false,
-        };
     };
-    run(|| instance.clone(), check, &permits, |verdict| report(verdict)).await;
+    run(|| instance.clone(), check, &permits, &report).await;
 }
 
 async fn write(client: &Client, registered: &Registered, verdict: &Verdict) -> Result<(), Error> {

@@ -235,6 +235,52 @@ async fn a_full_quota_does_not_keep_a_dead_instance_passing_in_silence() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_is_checked_although_its_lock_has_no_room() {
+    let cell = cell().await;
+    let (client, registry) = (&cell.clients[0], cell.clients[0].registry());
+    in_time(async {
+        let (port, _socket) = closed_port();
+        put(client, "a", &Instance { check: Some(http()), ..here(port) }).await;
+        client
+            .set_quota("/services", bramah_client::QuotaLimits { nodes: Some(2), bytes: None })
+            .await
+            .unwrap();
+        let mut follower = registry.follow("web").await.unwrap();
+        tokio::select! {
+            ended = registry.check_services() => panic!("{ended:?}"),
+            _ = until(&mut follower, |known| one(known, "a").instance.health == Health::Critical) => {}
+        }
+    })
+    .await;
+}
+
+/// Guarantee R-3.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_checker_that_may_not_read_an_instance_gives_way() {
+    let cell = cell().await;
+    let (client, registry) = (&cell.clients[0], cell.clients[0].registry());
+    in_time(async {
+        let (port, _socket) = closed_port();
+        for id in ["a", "hidden"] {
+            put(client, id, &Instance { check: Some(http()), ..here(port) }).await;
+        }
+        client.set("/acl/readers", "alice").parents().await.unwrap();
+        let names = bramah_client::AclNames { read: "readers".into(), ..Default::default() };
+        client.set_acl_names("/services/web/hidden", names).await.unwrap();
+        let (checker, mut follower) = (cell.clients[1].registry(), registry.follow("web").await.unwrap());
+        let standby = async {
+            until(&mut follower, |known| one(known, "a").instance.health == Health::Critical).await;
+            client.lock(bramah_wire::registry::checks_path("web")).await.unwrap()
+        };
+        tokio::select! {
+            ended = checker.check_all("web") => panic!("{ended:?}"),
+            _ = standby => {}
+        }
+    })
+    .await;
+}
+
 /// Guarantee R-3: what each kind of check makes of what it finds.
 #[tokio::test]
 async fn probes_see_what_is_there() {
