@@ -51,16 +51,11 @@ async fn resume(client: &Client, consent: Consent, force: bool) -> Result<(Strin
     let (is_fenced, (undone, silent)) = (client.is_fenced().await?, client.undone_switches().await?);
     for (cell, error) in silent {
         let why = format!("{cell} cannot show that this cell owns its data: {error}");
-        if is_fenced && !force {
-            return Err(Failure::refused(format!(
-                "{why}; this cell stays read-only. Repeat the command later, or add --force if no client uses this data in another cell"
-            )));
-        }
-        eprintln!("warning: {why}");
+        refuse_unless(force || !is_fenced, &why)?;
     }
-    lines.extend(redo_switches(client, &undone, consent.dry_run).await?);
+    lines.extend(redo_switches(client, &undone, consent.dry_run, force).await?);
     let opened = if consent.dry_run { Vec::new() } else { client.reopen_mounts().await? };
-    if is_fenced && !consent.dry_run {
+    if (is_fenced || force) && !consent.dry_run {
         client.lift_fence().await?;
     }
     let accepts = if consent.dry_run { "would accept changes" } else { "accepts changes now" };
@@ -87,23 +82,38 @@ async fn resume(client: &Client, consent: Consent, force: bool) -> Result<(Strin
     Ok((text, json!({ "opened": opened, "closed": closed, "mirrors": mirrors, "undone_switches": undone })))
 }
 
+/// Only the operator can know that no client uses the data in the other cell.
+fn refuse_unless(may_go_on: bool, why: &str) -> Result<(), Failure> {
+    if !may_go_on {
+        return Err(Failure::refused(format!(
+            "{why}; nothing is resumed. Repeat the command later, or add --force if no client uses this data in another cell"
+        )));
+    }
+    eprintln!("warning: {why}");
+    Ok(())
+}
+
 /// Makes data read-only that another cell had taken over, and returns a line about each. Only the operator knows which side
 /// is right, so nothing is discarded.
 async fn redo_switches(
     client: &Client,
     undone: &[UndoneSwitch],
     dry_run: bool,
+    force: bool,
 ) -> Result<Vec<String>, Failure> {
-    for switch in undone.iter().filter(|_| !dry_run) {
-        client.redo_switch(switch).await?;
+    let (mut lines, becomes) = (Vec::new(), if dry_run { "would become" } else { "is now" });
+    for switch @ UndoneSwitch { target, cell, .. } in undone {
+        match if dry_run { Ok(()) } else { client.redo_switch(switch).await } {
+            Ok(()) => lines.push(format!(
+                "{target} was taken over by {cell}, and {becomes} read-only here; `bramah mirror list` says how to go on"
+            )),
+            Err(error @ Error::InvalidArgument { .. }) => {
+                refuse_unless(force, &format!("{target} was taken over by {cell}, but {error}"))?;
+            }
+            Err(error) => return Err(error.into()),
+        }
     }
-    let becomes = if dry_run { "would become" } else { "is now" };
-    let line = |UndoneSwitch { target, cell, .. }: &UndoneSwitch| {
-        format!(
-            "{target} was taken over by {cell}, and {becomes} read-only here; `bramah mirror list` says how to go on"
-        )
-    };
-    Ok(undone.iter().map(line).collect())
+    Ok(lines)
 }
 
 /// Runs `bramah mount`.

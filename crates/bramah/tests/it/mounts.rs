@@ -328,6 +328,45 @@ fn a_restored_source_yields_to_a_cell_that_it_never_listed() {
     json(&in_moved(&["set", "/own", "x"]));
 }
 
+#[test]
+fn a_source_that_returns_after_a_promotion_warns_until_it_is_resumed() {
+    let home = ProcessCell::start(1);
+    let (west, replica) = start_west(&home);
+    let in_west =
+        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    json(&in_west(&["set", "-p", "/x/f", "old"]));
+    until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
+    home.json(&["mirror", "wait", "/x"]);
+    drop(replica);
+    home.json(&["mirror", "promote", "/x"]);
+    let _replica = Replica::spawn(&mut west.server(1, &home.folder.path().join("west")));
+    let warns = || stdout(&in_west(&["status"])).contains("still writable here");
+    assert!(look_until(warns, |does| *does));
+    json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
+    json(&in_west(&["cell", "resume"]));
+    assert_fails(&in_west(&["set", "/x/f", "split"]), 1, &["read-only mirror"]);
+    assert!(!look_until(warns, |does| !*does));
+}
+
+#[test]
+fn an_operator_can_overrule_the_promotion_of_a_whole_tree() {
+    let home = ProcessCell::start(1);
+    let (west, replica) = start_west(&home);
+    let in_west =
+        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    let file = home.folder.path().join("backup");
+    json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
+    json(&in_west(&["snapshot", "save", file.to_str().unwrap()]));
+    until_success(|| home.run(&["mirror", "add", "/ls/west", "/west"]));
+    until_success(|| home.run(&["mirror", "promote", "/west"]));
+    let _replica = restore(&west, replica, &file, "1");
+    assert_fails(&in_west(&["cell", "resume"]), 1, &["taken over by test", "--force"]);
+    until_success(|| {
+        in_west(&["cell", "resume", "--force"]);
+        in_west(&["set", "/own", "x", "--timeout", "1s"])
+    });
+}
+
 /// Guarantee I-5: version 5 would promote without delaying locks.
 #[test]
 fn a_switch_to_a_cell_of_an_older_version_changes_nothing() {

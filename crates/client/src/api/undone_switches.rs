@@ -9,7 +9,7 @@ use super::client::Client;
 use super::mirrors::{Mirrored, change};
 use crate::error::Error;
 
-/// A switch that another cell remembers and this one does not. While this cell is [fenced](Client::is_fenced), a promotion counts too.
+/// A switch that another cell remembers and this one does not. A promotion counts too if this cell was lost then, or is [fenced](Client::is_fenced).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct UndoneSwitch {
@@ -57,9 +57,8 @@ impl Client {
             for EndedMirror { target, source, revision, switched, promoted, gone } in
                 ended.unwrap_or_default().mirrors
             {
-                let Some(here) =
-                    source.filter(|source| (switched || promoted && own.fenced) && source.cell == map.name)
-                else {
+                let counts = switched || promoted && (own.fenced || own.rivals.contains(&cell));
+                let Some(here) = source.filter(|source| counts && source.cell == map.name) else {
                     continue;
                 };
                 let here = Mirrored::from_wire(here.scope);
@@ -91,7 +90,7 @@ impl Client {
         Ok(self.list_mirrors("").await?.fenced)
     }
 
-    /// Lets such a cell accept changes. First [redo its switches](Client::redo_switch) and [reopen its mounts](Client::reopen_mounts).
+    /// Lets such a cell accept changes, and stops waiting for cells that are gone. First [redo its switches](Client::redo_switch) and [reopen its mounts](Client::reopen_mounts).
     ///
     /// # Errors
     /// [`Error::PermissionDenied`] unless the client may change the ACL of `/`.

@@ -52,9 +52,9 @@ impl State {
                     return Err(Refusal::invalid("the mirror has no copy yet; remove it instead").into());
                 }
                 Action::Promote => return self.end_mirror(&mirror, Item::is_ephemeral, events, effects),
-                Action::TakeOver { now_ms, lock_delay_ms, is_switch } => {
+                Action::TakeOver { now_ms, lock_delay_ms, end } => {
                     let reply = self.take_over(&mirror, now_ms, lock_delay_ms, events, effects)?;
-                    self.record_end(mirror, if is_switch { End::Switch } else { End::Promotion });
+                    self.record_end(mirror, end);
                     return Ok(reply);
                 }
                 Action::Pause => self.pause_mirror(mirror, Pause::Operator),

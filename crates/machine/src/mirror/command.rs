@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
+use super::ended::End;
 use super::holders::{Holder, Holding};
 use super::item::{Difference, append};
 use super::pieces::{self, PIECE_BYTES};
@@ -48,7 +49,7 @@ pub enum Action {
     /// Records why the mirror does not advance.
     Report { at: Position, trouble: String, stops: bool },
     /// Makes the data writable, as a new history. This and the following actions need cell version 6.
-    TakeOver { now_ms: u64, lock_delay_ms: Option<u64>, is_switch: bool },
+    TakeOver { now_ms: u64, lock_delay_ms: Option<u64>, end: End },
     /// Makes data of this cell the paused mirror of the cell that is about to take it over, or that did so before a restore.
     HandOver { cell: String, source: Scope, summary: Summary, now_ms: u64, pause: Pause },
     /// Stops the steps until the mirror is resumed.

@@ -44,18 +44,20 @@ pub enum End {
     Switch,
     /// It left nothing that its source has lost.
     Removal,
+    /// A promotion while the source did not answer.
+    FailOver,
 }
 
 #[doc(hidden)]
 impl State {
     /// The last mirror of each target and source cell, unless there is one now, if the principal administers the cell.
     pub fn ended_mirrors(&self, principal: &Principal) -> Option<Vec<EndedMirror>> {
-        self.administers(principal).then(|| self.current_ends().collect())
+        self.administers(principal).then(|| self.ends_to_tell().collect())
     }
 
     /// Whether a switch or a promotion has given this cell data of the cell with this name. It may have passed that on since.
     pub fn has_taken_over_from(&self, cell: &str) -> bool {
-        self.current_ends().any(|ended| ended.end != End::Removal && ended.cell == cell)
+        self.ends_to_tell().any(|ended| ended.end != End::Removal && ended.cell == cell)
     }
 
     /// Whether this cell has a node or key in the scope.

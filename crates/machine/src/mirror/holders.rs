@@ -17,6 +17,8 @@ use crate::version::LAPSE_VERSION;
 use crate::{Event, Path, Principal, Refusal, State};
 
 const RECORDS: &str = "/ls/holders/";
+/// More than a cell can have of mirrors, ended mirrors and mounts together.
+const MAX_HOLDINGS: usize = 2048;
 
 /// Data of one cell that another cell has. The order of the fields is part of the durable format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +46,8 @@ pub enum Tenure {
     Promoted(u64),
     /// By a switch, with the same.
     Switched(u64),
+    /// By a promotion while the source did not answer, with the same.
+    FailedOver(u64),
 }
 
 /// All that one cell holds of another.
@@ -66,6 +70,10 @@ pub struct Holder {
     /// Only this principal and administrators may declare in the holder's name.
     principal: Principal,
     standing: Standing,
+    /// It has taken over data that is still writable here, and an operator must choose a side.
+    is_rival: bool,
+    /// The highest revision at which it has promoted a copy of each of this cell's mirrors, by their ids.
+    promoted_copies: Vec<(u64, u64)>,
 }
 
 /// What is known of a holder. The order is part of the durable format.
@@ -97,11 +105,12 @@ impl State {
             Some(Holding { source, history, target, tenure: Tenure::Mirrored })
         });
         // A removed mirror holds nothing, which its source must still learn.
-        let ended = self.current_ends().filter(|it| it.cell == cell).map(|it| {
+        let ended = self.ends_to_tell().filter(|it| it.cell == cell).map(|it| {
             let EndedMirror { source, history, target, revision, end, .. } = it;
             let tenure = match end {
                 End::Promotion => Tenure::Promoted(revision),
                 End::Switch => Tenure::Switched(revision),
+                End::FailOver => Tenure::FailedOver(revision),
                 End::Removal => return None,
             };
             Some(Holding { source, history, target, tenure })
@@ -126,6 +135,9 @@ impl State {
         Declaration { cell, history, holdings }: &Declaration,
     ) -> Result<Option<MirrorCommand>, Refusal> {
         check_name(cell).map_err(Refusal::invalid)?;
+        if holdings.len() > MAX_HOLDINGS {
+            return Err(Refusal::invalid(format!("a cell can declare at most {MAX_HOLDINGS} holdings")));
+        }
         let before = self.holders().find(|(known, _)| known == cell).map(|(_, holder)| holder);
         let standing = before.as_ref().map(|holder| &holder.standing);
         let is_known = |it: &Holding| match standing {
@@ -133,13 +145,26 @@ impl State {
             Some(Standing::Waived) => true,
             Some(Standing::Unheard) | None => false,
         };
-        let forgotten: Vec<_> =
-            holdings.iter().filter(|it| self.has_forgotten(it, before.is_some())).collect();
+        let is_administrator = self.administers(principal);
+        // A reader must not be able to make data read-only whenever it likes.
+        let may_claim = |it: &Holding| {
+            let is_open = || self.is_fenced() || self.delays_all_locks() || self.recent_restart().is_some();
+            is_administrator || (is_open() && self.may_read_around(principal, &it.source))
+        };
+        let forgotten = holdings.iter().filter(|it| self.has_forgotten(it, before.as_ref()));
+        let (forgotten, unproven): (Vec<_>, Vec<_>) = forgotten.partition(|it| is_known(it) || may_claim(it));
         let digests = forgotten.iter().map(|it| it.digest()).collect::<Vec<u64>>();
         let yielded: Vec<Holding> = forgotten.into_iter().filter(|it| !is_known(it)).cloned().collect();
-        let is_kept = !digests.is_empty() || holdings.iter().any(|it| it.tenure != Tenure::Mounted);
-        let standing = Standing::Heard(digests);
-        let holder = is_kept.then(|| Holder { source: name.into(), principal: principal.clone(), standing });
+        let is_rival = !unproven.is_empty() || holdings.iter().any(|it| self.has_outlived(it));
+        let is_kept =
+            is_rival || !digests.is_empty() || holdings.iter().any(|it| it.tenure != Tenure::Mounted);
+        let holder = is_kept.then(|| Holder {
+            source: name.into(),
+            principal: principal.clone(),
+            standing: Standing::Heard(digests),
+            is_rival,
+            promoted_copies: self.promoted_copies(cell, holdings),
+        });
         if self.version < LAPSE_VERSION || holder == before {
             return Ok(None);
         }
@@ -150,12 +175,7 @@ impl State {
             Some(before) => before.principal == *principal,
             None => holdings.iter().any(|it| self.may_read_around(principal, &it.source)),
         };
-        // A reader must not be able to make data read-only whenever it likes.
-        let may_claim = |it: &Holding| {
-            self.may_read_around(principal, &it.source)
-                && (self.is_fenced() || self.delays_all_locks() || self.recent_restart().is_some())
-        };
-        if !(is_trusted && yielded.iter().all(may_claim)) {
+        if !is_trusted {
             self.permissions(principal).permit_administration()?;
         }
         let action = Action::Declared { cell: cell.clone(), history: *history, holder, yielded };
@@ -163,25 +183,69 @@ impl State {
     }
 
     /// Whether this cell takes the data for its own, although it has lost a past in which that became another's.
-    fn has_forgotten(&self, Holding { source, history, tenure, .. }: &Holding, is_known: bool) -> bool {
-        let is_successor = *history != self.history.id;
+    fn has_forgotten(&self, holding: &Holding, holder: Option<&Holder>) -> bool {
+        let is_successor = holding.history != self.history.id;
+        // A promotion does not stop a source that has kept its past.
+        let is_stranger = holder.is_none_or(|holder| holder.is_rival);
+        self.overlooks(holding)
+            && match holding.tenure {
+                Tenure::Promoted(_) | Tenure::FailedOver(_) => {
+                    self.is_fenced() || (is_successor && is_stranger)
+                }
+                Tenure::Mirrored | Tenure::Mounted | Tenure::Switched(_) => true,
+            }
+    }
+
+    /// Whether this cell still has data of which another cell took over a copy, believing that this one was lost.
+    fn has_outlived(&self, holding: &Holding) -> bool {
+        matches!(holding.tenure, Tenure::FailedOver(_))
+            && holding.history == self.history.id
+            && self.overlooks(holding)
+            && self.has_any_of(&holding.source)
+    }
+
+    /// Whether the data is writable in the other cell, and this one has no record of that.
+    fn overlooks(&self, Holding { source, history, tenure, .. }: &Holding) -> bool {
         let is_own = matches!(source, Scope::Tree(top) if is_always_own(top));
-        if is_own || (is_successor && self.history.began_empty) || planted::is(Bug::RestoreUnfenced) {
+        let is_namesake = *history != self.history.id && self.history.began_empty;
+        if is_own || is_namesake || planted::is(Bug::RestoreUnfenced) {
             return false;
         }
-        let remembers = |revision| {
-            self.mirrors().any(|it| it.target.overlaps(source))
-                || self.current_ends().any(|it| it.target.overlaps(source) && it.revision >= revision)
-        };
         match (*tenure, source) {
             (Tenure::Mounted, Scope::Tree(top)) => self.cell_map.mount_at(top).is_none(),
-            (Tenure::Switched(revision), _) => !remembers(revision),
-            // A promotion does not stop a source that is running.
-            (Tenure::Promoted(revision), _) => {
-                (self.is_fenced() || (is_successor && !is_known)) && !remembers(revision)
+            (Tenure::Promoted(revision) | Tenure::FailedOver(revision) | Tenure::Switched(revision), _) => {
+                !self.mirrors().any(|it| it.target.overlaps(source))
+                    && !self.current_ends().any(|it| it.target.overlaps(source) && it.revision >= revision)
             }
             (Tenure::Mirrored | Tenure::Mounted, _) => false,
         }
+    }
+
+    fn promoted_copies(&self, cell: &str, holdings: &[Holding]) -> Vec<(u64, u64)> {
+        let promoted_at = |mirror: &Mirror| {
+            let copies = holdings.iter().filter(|it| it.source.overlaps(&mirror.target));
+            let revisions = copies.filter_map(|it| match it.tenure {
+                Tenure::Promoted(revision) | Tenure::FailedOver(revision) => Some(revision),
+                Tenure::Mirrored | Tenure::Mounted | Tenure::Switched(_) => None,
+            });
+            Some((mirror.id, revisions.max()?))
+        };
+        self.mirrors().filter(|mirror| mirror.cell != cell).filter_map(promoted_at).collect()
+    }
+
+    /// The ends of this cell's mirrors, and the promotions of their copies in third cells, which their sources cannot see.
+    pub(super) fn ends_to_tell(&self) -> impl Iterator<Item = EndedMirror> {
+        let of_copies =
+            self.holders().flat_map(|(_, holder)| holder.promoted_copies).filter_map(|(id, revision)| {
+                let Mirror { target, cell, source, history, .. } = self.mirror(id)?.clone();
+                Some(EndedMirror { target, cell, source, revision, end: End::Promotion, history })
+            });
+        self.current_ends().chain(of_copies)
+    }
+
+    /// The cells that have taken over data which is still writable here.
+    pub fn rivals(&self) -> Vec<String> {
+        self.holders().filter(|(_, holder)| holder.is_rival).map(|(cell, _)| cell).collect()
     }
 
     /// A restore may have taken the top of a subtree away.
@@ -230,24 +294,30 @@ impl State {
         let is_in_doubt = |(cell, holder): &(String, Holder)| match &holder.standing {
             Standing::Unheard => self.cell_map.cell(cell).is_none(),
             Standing::Waived => false,
-            Standing::Heard(forgotten) => !forgotten.is_empty(),
+            Standing::Heard(forgotten) => holder.is_rival || !forgotten.is_empty(),
         };
         self.holders().filter(is_in_doubt).map(|(cell, _)| cell).collect()
     }
 
-    /// For a restored cell with this name. Returns whether it has any holders.
+    /// For a restored cell with this name. Returns whether it has any holders. One that has been silent since the last restore is gone.
     pub(crate) fn doubt_holders(&mut self, name: &str) -> bool {
         for (cell, holder) in self.holders().collect::<Vec<_>>() {
-            let kept = (holder.source == name).then_some(Holder { standing: Standing::Unheard, ..holder });
+            let stays = holder.source == name && holder.standing != Standing::Waived;
+            let kept = stays.then_some(Holder { standing: Standing::Unheard, is_rival: false, ..holder });
             self.record_holder(&cell, kept.as_ref());
         }
         self.holders().next().is_some()
     }
 
-    pub(crate) fn waive_holders(&mut self) {
-        let unheard = self.holders().filter(|(_, holder)| holder.standing == Standing::Unheard);
-        for (cell, holder) in unheard.collect::<Vec<_>>() {
-            self.record_holder(&cell, Some(&Holder { standing: Standing::Waived, ..holder }));
+    /// Stops waiting for the holders that have not declared anything, and with `rivals`, also for those.
+    pub(crate) fn waive_holders(&mut self, rivals: bool) {
+        let waived =
+            self.holders().filter(|(_, it)| it.standing == Standing::Unheard || (rivals && it.is_rival));
+        for (cell, holder) in waived.collect::<Vec<_>>() {
+            self.record_holder(
+                &cell,
+                Some(&Holder { standing: Standing::Waived, is_rival: false, ..holder }),
+            );
         }
     }
 

@@ -447,7 +447,7 @@ fn fuzz_differences() {
 const NOW_MS: u64 = 1_800_000_000_000;
 
 fn take_over(lock_delay_ms: Option<u64>) -> Action {
-    Action::TakeOver { now_ms: NOW_MS, lock_delay_ms, is_switch: false }
+    Action::TakeOver { now_ms: NOW_MS, lock_delay_ms, end: End::Promotion }
 }
 
 fn hand_over(pair: &mut Pair) {

@@ -27,6 +27,7 @@ impl LiftFence {
             return Err(Refusal::invalid(format!("the cell {cell} may have taken over data of this cell")));
         }
         state.lift_fence();
+        state.waive_holders(self.overrules);
         Ok(())
     }
 }
@@ -76,6 +77,5 @@ impl State {
     pub(crate) fn lift_fence(&mut self) {
         self.tree.nodes.remove(&Path::internal(FENCE));
         self.has_fence = false;
-        self.waive_holders();
     }
 }

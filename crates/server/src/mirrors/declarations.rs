@@ -47,7 +47,10 @@ impl Mirrors {
             }
             let is_refused = refusals.len() == addresses.len();
             if is_refused && !reported {
-                tracing::warn!("cannot tell another cell what this one holds of it: {}", refusals[0]);
+                tracing::warn!(
+                    "another cell needs an upgrade or other credentials before it can learn what this one holds of it: {}",
+                    refusals[0]
+                );
             }
             reported = is_refused;
             sleep(if is_refused { REFUSAL_PAUSE } else { backoff.fail() }).await;

@@ -46,7 +46,7 @@ impl Mirrors {
         let (own, doubted) =
             self.front.cell.read(|state| (state.cell_map().clone(), state.holders_in_doubt()));
         if let Some(cell) = doubted.first() {
-            return Err(invalid(&format!("the cell {cell} has not shown that it took over nothing")));
+            return Err(invalid(&format!("the cell {cell} has taken over data, or has not been heard from")));
         }
         let deadline = Instant::now() + DUTY_LIMIT;
         let own = &*own;

@@ -26,8 +26,8 @@ impl Front {
         let mut visible: Vec<_> = view.mirrors_for(&caller.principal).collect();
         visible.sort_by_key(|mirror| &mirror.target);
         let ended = view.ended_mirrors(&caller.principal);
-        let mut unlisted_holders = view.holders_in_doubt();
-        unlisted_holders.retain(|cell| view.is_fenced() && view.cell_map().cell(cell).is_none());
+        let mut unlisted_holders = if view.is_fenced() { view.holders_in_doubt() } else { view.rivals() };
+        unlisted_holders.retain(|cell| view.cell_map().cell(cell).is_none());
         Ok(MirrorList {
             mirrors: visible.into_iter().map(|mirror| self.mirror_status(mirror)).collect(),
             ended: ended.map(|all| EndedMirrors {
@@ -36,6 +36,7 @@ impl Front {
             has_taken_over: view.has_taken_over_from(other_cell),
             fenced: view.is_fenced(),
             unlisted_holders,
+            rivals: view.rivals(),
         })
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bramah_machine::internal::{LAPSE_VERSION, MirrorEnd};
 use bramah_machine::keyspace::KeyRange;
-use bramah_machine::mirror::{Action, Mirror, MirrorCommand, Pause, Scope, Summary};
+use bramah_machine::mirror::{Action, End, Mirror, MirrorCommand, Pause, Scope, Summary};
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{Path, State};
 use bramah_wire::mirrors::change_request::Verb;
@@ -50,7 +50,7 @@ impl Mirrors {
         if verb == Verb::LiftFence {
             let root = Scope::Tree(Path::root());
             self.permit(by, &root)?;
-            if self.front.cell.read(State::is_fenced) {
+            if self.front.cell.read(|state| state.is_fenced() || !state.rivals().is_empty()) {
                 self.lift_fence(true, deadline).await?;
                 self.record(sender, "lift_fence", &root);
             }
@@ -97,16 +97,18 @@ impl Mirrors {
             }
             Verb::PreviewPromotion => return self.preview(&target, deadline, Duration::MAX).await,
             Verb::Promote | Verb::TakeOver => {
-                let is_switch = verb == Verb::TakeOver;
-                if !is_switch {
+                if verb == Verb::Promote {
                     reply = self.preview(&target, deadline, COMPARISON_LIMIT).await?;
                 }
+                let end = match verb {
+                    Verb::TakeOver => End::Switch,
+                    _ if reply.differences.is_some() => End::Promotion,
+                    _ => End::FailOver,
+                };
                 let action = match version {
-                    LAPSE_VERSION.. => Action::TakeOver {
-                        now_ms: self.now_ms(),
-                        lock_delay_ms: request.lock_delay_ms,
-                        is_switch,
-                    },
+                    LAPSE_VERSION.. => {
+                        Action::TakeOver { now_ms: self.now_ms(), lock_delay_ms: request.lock_delay_ms, end }
+                    }
                     _ => Action::Promote,
                 };
                 ("promote_mirror", self.at(&target)?.command(action))

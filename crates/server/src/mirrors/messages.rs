@@ -72,7 +72,7 @@ pub(super) fn ended(
         source: Some(wire_source(cell, source)),
         revision: *revision,
         switched: *end == End::Switch,
-        promoted: *end == End::Promotion,
+        promoted: matches!(end, End::Promotion | End::FailOver),
         gone,
     }
 }
@@ -83,6 +83,7 @@ pub(super) fn wire_declaration(Declaration { cell, history, holdings }: &Declara
             Tenure::Mirrored => (WireTenure::Mirrored, 0),
             Tenure::Mounted => (WireTenure::Mounted, 0),
             Tenure::Promoted(revision) => (WireTenure::Promoted, revision),
+            Tenure::FailedOver(revision) => (WireTenure::FailedOver, revision),
             Tenure::Switched(revision) => (WireTenure::Switched, revision),
         };
         let (source, target) = (Some(wire_scope(source)), Some(wire_scope(target)));
@@ -105,6 +106,7 @@ pub(super) fn declaration(
             WireTenure::Mirrored => Tenure::Mirrored,
             WireTenure::Mounted => Tenure::Mounted,
             WireTenure::Promoted => Tenure::Promoted(it.revision),
+            WireTenure::FailedOver => Tenure::FailedOver(it.revision),
             WireTenure::Switched => Tenure::Switched(it.revision),
         };
         Ok(Holding {

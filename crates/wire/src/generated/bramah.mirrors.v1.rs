@@ -111,9 +111,12 @@ pub struct MirrorList {
     /// This cell was restored, and is read-only until it knows that no other cell has taken over its data.
     #[prost(bool, tag = "4")]
     pub fenced: bool,
-    /// With `fenced`: cells that may have done so, and that cannot be asked because they are not in the list of cells.
+    /// Cells that may have done so, and that cannot be asked because they are not in the list of cells.
     #[prost(string, repeated, tag = "5")]
     pub unlisted_holders: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Cells that have taken over data which is still writable here.
+    #[prost(string, repeated, tag = "6")]
+    pub rivals: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The last mirror of each target that has none now.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -285,7 +288,7 @@ pub struct Holding {
     pub target: ::core::option::Option<Scope>,
     #[prost(enumeration = "holding::Tenure", tag = "4")]
     pub tenure: i32,
-    /// For PROMOTED and SWITCHED: as in EndedMirror.
+    /// From PROMOTED on: as in EndedMirror.
     #[prost(uint64, tag = "5")]
     pub revision: u64,
 }
@@ -308,6 +311,8 @@ pub mod holding {
         Mounted = 1,
         Promoted = 2,
         Switched = 3,
+        /// Promoted while the source did not answer.
+        FailedOver = 4,
     }
     impl Tenure {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -320,6 +325,7 @@ pub mod holding {
                 Self::Mounted => "MOUNTED",
                 Self::Promoted => "PROMOTED",
                 Self::Switched => "SWITCHED",
+                Self::FailedOver => "FAILED_OVER",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -329,6 +335,7 @@ pub mod holding {
                 "MOUNTED" => Some(Self::Mounted),
                 "PROMOTED" => Some(Self::Promoted),
                 "SWITCHED" => Some(Self::Switched),
+                "FAILED_OVER" => Some(Self::FailedOver),
                 _ => None,
             }
         }

@@ -128,11 +128,54 @@ fn a_reader_can_claim_data_only_after_a_restart_and_only_in_its_own_name() {
     let names = AclNames { change_acl: "admins".into(), ..AclNames::default() };
     pair.east.run(Command::SetAcl(SetAcl { path: path("/"), names, if_generation: None })).unwrap();
     declare(&mut pair);
-    pair.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms: None, is_switch: true }).unwrap();
+    pair.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms: None, end: End::Switch }).unwrap();
     let (reader, other) = (Principal::anonymous(), Principal::with_checked_name("bob"));
-    assert!(matches!(declare_as(&mut pair, &reader), Err(Refusal::NotPermitted { .. })));
+    assert_eq!(declare_as(&mut pair, &reader), Ok(true));
+    assert_eq!(pair.east.state.rivals(), ["west"]);
+    pair.east.run(write("/s/a", "2")).unwrap();
     pair.east.state.begin_timeline(BeginTimeline { id: 1, after_restart: true });
     assert!(matches!(declare_as(&mut pair, &other), Err(Refusal::NotPermitted { .. })));
     assert!(declare(&mut pair));
     assert_refused(&mut pair.east, write("/s/a", "2"), "read-only");
+}
+
+#[test]
+fn a_source_that_returns_after_a_fail_over_has_a_rival_until_it_drops_the_data() {
+    for (end, rivals) in [(End::Promotion, 0), (End::FailOver, 1)] {
+        let mut pair = pair(tree("/s"), tree("/m"));
+        pair.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms: None, end }).unwrap();
+        declare(&mut pair);
+        assert_eq!(pair.east.state.rivals().len(), rivals);
+        pair.east.run(delete_tree("/s")).unwrap();
+        declare(&mut pair);
+        assert!(pair.east.state.rivals().is_empty());
+    }
+}
+
+#[test]
+fn a_holder_that_an_operator_has_given_up_fences_no_later_restore() {
+    let mut pair = pair(tree("/s"), tree("/m"));
+    declare(&mut pair);
+    for is_fenced in [true, false] {
+        let backup = pair.east.state.clone();
+        restore(&mut pair, &backup, "east");
+        assert_eq!(pair.east.state.is_fenced(), is_fenced);
+        lift(&mut pair, true);
+    }
+}
+
+#[test]
+fn a_mirror_tells_its_source_that_its_own_mirror_was_promoted() {
+    let mut pair = pair(tree("/s"), tree("/m"));
+    let holdings =
+        vec![Holding { source: tree("/m"), history: 2, target: tree("/n"), tenure: Tenure::Promoted(9) }];
+    let of_north = Declaration { cell: "north".into(), history: 4, holdings };
+    let command = pair.west.state.answer_declaration("west", &Principal::anonymous(), &of_north);
+    pair.west.run(command.unwrap().unwrap().into()).unwrap();
+    assert!(pair.west.state.has_taken_over_from("east"));
+    declare(&mut pair);
+    let backup = pair.east.state.clone();
+    restore(&mut pair, &backup, "east");
+    declare(&mut pair);
+    assert!(!lift(&mut pair, false));
 }
