@@ -393,9 +393,7 @@ impl State {
             acting: None,
         };
         state.follow_root_generation();
-        state.load_fence();
-        state.load_cell_map().map_err(|broken| SnapshotError::Impossible { broken })?;
-        state.load_mirrors().map_err(|broken| SnapshotError::Impossible { broken })?;
+        state.load_internal_files().map_err(|broken| SnapshotError::Impossible { broken })?;
         if planted::is(Bug::WaitersLostInSnapshot) {
             state.forget_all_waiters();
         }

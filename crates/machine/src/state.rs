@@ -281,4 +281,11 @@ impl State {
         let node = Node::new(Kind::File(contents.into()), 1, 0, NewNode::default());
         self.tree.nodes.insert(path, Arc::new(node));
     }
+
+    /// Computes the fields that are derived from internal files, for a state that was read from a snapshot.
+    pub(crate) fn load_internal_files(&mut self) -> Result<(), String> {
+        self.load_fence();
+        self.load_cell_map()?;
+        self.load_mirrors()
+    }
 }

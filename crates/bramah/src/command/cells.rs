@@ -51,7 +51,8 @@ async fn resume(client: &Client, consent: Consent, force: bool) -> Result<(Strin
     let (is_fenced, (undone, silent)) = (client.is_fenced().await?, client.undone_switches().await?);
     for (cell, error) in silent {
         let why = format!("{cell} cannot show that this cell owns its data: {error}");
-        refuse_unless(force || !is_fenced, &why)?;
+        // A cell that has taken over data, and is not in the list, is not found.
+        refuse_unless(force || !(is_fenced || matches!(error, Error::NotFound { .. })), &why)?;
     }
     lines.extend(redo_switches(client, &undone, consent.dry_run, force).await?);
     let opened = if consent.dry_run { Vec::new() } else { client.reopen_mounts().await? };

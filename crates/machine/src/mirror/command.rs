@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
 use super::ended::End;
-use super::holders::{Holder, Holding};
+use super::holdings::{Holder, Holding};
 use super::item::{Difference, append};
 use super::pieces::{self, PIECE_BYTES};
 use super::source::Summary;

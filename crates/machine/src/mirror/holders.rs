@@ -1,15 +1,9 @@
-//! What other cells hold of this one (guarantee M-3).
-//!
-//! A source need not list the cells that mirror it, and a restore or a rollback can make it forget those that it lists. So each cell
-//! *declares* to its sources what it has of them. A source remembers who did, and gives up the data that it finds to be another's.
-
-use serde::{Deserialize, Serialize};
-use twox_hash::XxHash3_64;
+//! A source remembers the cells that declare holdings, and gives up the data that it finds to be theirs (guarantee M-3).
 
 use super::command::{Action, MirrorCommand};
-use super::ended::{End, EndedMirror};
+use super::holdings::{Declaration, Holder, Holding, Standing, Tenure};
 use super::item::append;
-use crate::cell_map::{MAX_CELLS, MountState, check_name, is_always_own};
+use crate::cell_map::{MAX_CELLS, check_name, is_always_own};
 use crate::keyspace::Effects;
 use crate::mirror_table::{Mirror, Scope};
 use crate::planted::{self, Bug};
@@ -20,110 +14,8 @@ const RECORDS: &str = "/ls/holders/";
 /// More than a cell can have of mirrors, ended mirrors and mounts together.
 const MAX_HOLDINGS: usize = 2048;
 
-/// Data of one cell that another cell has. The order of the fields is part of the durable format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
-pub struct Holding {
-    /// The data in the cell from which it came.
-    pub source: Scope,
-    /// The id of the history that it came from.
-    pub history: u64,
-    /// The data in the cell that holds it.
-    pub target: Scope,
-    /// How that cell holds it.
-    pub tenure: Tenure,
-}
-
-/// How a cell holds data of another. The order is part of the durable format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_enums, reason = "part of the stored format")]
-pub enum Tenure {
-    /// As a mirror, which may be promoted at any time.
-    Mirrored,
-    /// As an active mount.
-    Mounted,
-    /// By a promotion, with the [revision](EndedMirror::revision) of its record.
-    Promoted(u64),
-    /// By a switch, with the same.
-    Switched(u64),
-    /// By a promotion while the source did not answer, with the same.
-    FailedOver(u64),
-}
-
-/// All that one cell holds of another.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "internal")]
-pub struct Declaration {
-    /// The name of the cell that declares it.
-    pub cell: String,
-    /// The id of that cell's history.
-    pub history: u64,
-    /// What it holds.
-    pub holdings: Vec<Holding>,
-}
-
-/// The record of a cell that holds data of this one. The order of the fields is part of the durable format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holder {
-    /// The name that this cell had then.
-    source: String,
-    /// Only this principal and administrators may declare in the holder's name.
-    principal: Principal,
-    standing: Standing,
-    /// It has taken over data that is still writable here, and an operator must choose a side.
-    is_rival: bool,
-    /// The highest revision at which it has promoted a copy of each of this cell's mirrors, by their ids.
-    promoted_copies: Vec<(u64, u64)>,
-}
-
-/// What is known of a holder. The order is part of the durable format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Standing {
-    /// It has declared nothing since this cell was restored.
-    Unheard,
-    /// The fence was lifted without it, so its next declaration is only recorded.
-    Waived,
-    /// The digests of its holdings that this cell has forgotten. Each takes effect once, so that an operator can overrule it.
-    Heard(Vec<u64>),
-}
-
-impl Holding {
-    fn digest(&self) -> u64 {
-        let mut encoded = Vec::new();
-        append(self, &mut encoded);
-        XxHash3_64::oneshot(&encoded)
-    }
-}
-
 #[doc(hidden)]
 impl State {
-    /// What this cell has to declare to a cell in its list. `None` if they have nothing to do with each other.
-    pub fn holdings_of(&self, cell: &str) -> Option<Vec<Holding>> {
-        let history = self.cell_map.cell(cell)?.history;
-        let mirrors = self.mirrors().filter(|it| it.cell == cell).map(|it| {
-            let Mirror { source, history, target, .. } = it.clone();
-            Some(Holding { source, history, target, tenure: Tenure::Mirrored })
-        });
-        // A removed mirror holds nothing, which its source must still learn.
-        let ended = self.ends_to_tell().filter(|it| it.cell == cell).map(|it| {
-            let EndedMirror { source, history, target, revision, end, .. } = it;
-            let tenure = match end {
-                End::Promotion => Tenure::Promoted(revision),
-                End::Switch => Tenure::Switched(revision),
-                End::FailOver => Tenure::FailedOver(revision),
-                End::Removal => return None,
-            };
-            Some(Holding { source, history, target, tenure })
-        });
-        let active = self.cell_map.mounts.iter().filter(|it| it.state == MountState::Active);
-        let mounts = active.filter(|it| it.includes(cell)).map(|it| {
-            let scope = Scope::Tree(it.path.clone());
-            Some(Holding { source: scope.clone(), history, target: scope, tenure: Tenure::Mounted })
-        });
-        let all: Vec<_> = mirrors.chain(ended).chain(mounts).collect();
-        (!all.is_empty()).then(|| all.into_iter().flatten().collect())
-    }
-
     /// The command that a declaration to this cell, which has this name, calls for. Usually there is none.
     ///
     /// # Errors
@@ -189,8 +81,10 @@ impl State {
         let is_stranger = holder.is_none_or(|holder| holder.is_rival);
         self.overlooks(holding)
             && match holding.tenure {
-                Tenure::Promoted(_) | Tenure::FailedOver(_) => {
-                    self.is_fenced() || (is_successor && is_stranger)
+                Tenure::Promoted(revision) | Tenure::FailedOver(revision) => {
+                    // Both numbers begin at the time of day. This finds a promotion whose news was still under way in a chain.
+                    let is_before_restore = revision < self.tree.first_generation;
+                    self.is_fenced() || (is_successor && (is_stranger || is_before_restore))
                 }
                 Tenure::Mirrored | Tenure::Mounted | Tenure::Switched(_) => true,
             }
@@ -231,16 +125,6 @@ impl State {
             Some((mirror.id, revisions.max()?))
         };
         self.mirrors().filter(|mirror| mirror.cell != cell).filter_map(promoted_at).collect()
-    }
-
-    /// The ends of this cell's mirrors, and the promotions of their copies in third cells, which their sources cannot see.
-    pub(super) fn ends_to_tell(&self) -> impl Iterator<Item = EndedMirror> {
-        let of_copies =
-            self.holders().flat_map(|(_, holder)| holder.promoted_copies).filter_map(|(id, revision)| {
-                let Mirror { target, cell, source, history, .. } = self.mirror(id)?.clone();
-                Some(EndedMirror { target, cell, source, revision, end: End::Promotion, history })
-            });
-        self.current_ends().chain(of_copies)
     }
 
     /// The cells that have taken over data which is still writable here.

@@ -8,12 +8,13 @@ mod checksums;
 mod source;
 mod internal_files;
 mod ended;
-mod holders;
+mod holdings;
 mod pieces;
 mod nodes;
 mod command;
 mod step;
 mod administration;
+mod holders;
 #[cfg(test)]
 mod tests;
 
@@ -21,7 +22,7 @@ pub use crate::mirror_table::{Mirror, Pause, Scope, SourcePast, Upstream};
 pub use checksums::MAX_BUCKETS;
 pub use command::{Action, MirrorCommand, Position};
 pub use ended::{End, EndedMirror};
-pub use holders::{Declaration, Holder, Holding, Tenure};
+pub use holdings::{Declaration, Holder, Holding, Tenure};
 pub(crate) use item::malformed;
 pub use item::{Difference, Item, Purpose};
 pub(crate) use pieces::MAX_PIECE_BYTES;

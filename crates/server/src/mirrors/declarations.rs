@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::internal::{Backoff, DUTY_LIMIT};
-use bramah_machine::Path;
 use bramah_machine::mirror::{Declaration, Scope};
+use bramah_machine::{Path, State};
 use bramah_wire::mirrors::change_request::Verb;
 use bramah_wire::mirrors::{ChangeRequest, Source};
 use bramah_wire::v1::Failure;
@@ -100,6 +100,10 @@ impl Mirrors {
                 "the cell {} has taken over {scope}, which is read-only here now",
                 declaration.cell
             );
+        }
+        self.front.read_barrier(deadline).await?;
+        if self.front.cell.read(State::rivals).contains(&declaration.cell) {
+            tracing::warn!("the cell {} has taken over data that is still writable here", declaration.cell);
         }
         if !yielded.is_empty() {
             self.record(sender, "yield_to_cell", &Scope::Tree(Path::root()));

@@ -48,7 +48,7 @@ pub(crate) fn warnings(state: &State) -> BTreeSet<String> {
         false => format!("a mirror of the cell {cell} is not being updated: `bramah mirror list` says why"),
     };
     let fence = state.is_fenced().then(|| FENCED.to_owned());
-    let rivals = state.rivals().into_iter().map(|cell| {
+    let rivals = state.rivals().into_iter().filter(|_| !state.is_fenced()).map(|cell| {
         format!(
             "the cell {cell} has taken over data that is still writable here: keep clients away, and run `bramah cell resume`"
         )

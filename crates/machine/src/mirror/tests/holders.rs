@@ -179,3 +179,16 @@ fn a_mirror_tells_its_source_that_its_own_mirror_was_promoted() {
     declare(&mut pair);
     assert!(!lift(&mut pair, false));
 }
+
+#[test]
+fn a_promotion_from_before_the_restore_counts_although_its_news_comes_late() {
+    for (now_ms, is_given_up) in [(NOW_MS - 1_000, true), (NOW_MS + 1_000, false)] {
+        let mut pair = pair(tree("/s"), tree("/m"));
+        let backup = pair.east.state.clone();
+        restore(&mut pair, &backup, "east");
+        declare(&mut pair);
+        pair.act(Action::TakeOver { now_ms, lock_delay_ms: None, end: End::Promotion }).unwrap();
+        declare(&mut pair);
+        assert_eq!(pair.east.run(write("/s/a", "2")).is_err(), is_given_up);
+    }
+}

@@ -89,10 +89,12 @@ impl Record {
         self.0.lock().is_in_disaster
     }
 
-    /// Returns the number of the new tenure.
+    /// Returns the number of the new tenure. One that a rolled-back cell may have granted does not end the earlier one.
     pub(super) fn acquire(&self, lock: &'static str) -> u64 {
         self.note(Activity::Holding(lock));
-        *self.0.lock().tenures.entry(lock).and_modify(|tenure| *tenure += 1).or_default()
+        let mut told = self.0.lock();
+        let step = u64::from(!told.is_excused);
+        *told.tenures.entry(lock).and_modify(|tenure| *tenure += step).or_default()
     }
 
     /// Whether a client may still trust this tenure.
