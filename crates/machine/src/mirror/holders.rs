@@ -41,7 +41,9 @@ impl State {
         // A reader must not be able to make data read-only whenever it likes.
         let may_claim = |it: &Holding| {
             let is_open = || self.is_fenced() || self.delays_all_locks() || self.recent_restart().is_some();
-            is_administrator || (is_open() && self.may_read_around(principal, &it.source))
+            // News of a mount can arrive after its removal, so it stops only a cell that may have lost its past.
+            (it.tenure != Tenure::Mounted || self.may_have_lost_past())
+                && (is_administrator || (is_open() && self.may_read_around(principal, &it.source)))
         };
         let forgotten = holdings.iter().filter(|it| self.has_forgotten(it, before.as_ref()));
         let (forgotten, unproven): (Vec<_>, Vec<_>) = forgotten.partition(|it| is_known(it) || may_claim(it));
@@ -88,6 +90,11 @@ impl State {
                 }
                 Tenure::Mirrored | Tenure::Mounted | Tenure::Switched(_) => true,
             }
+    }
+
+    /// Whether the cell was restored, or all its replicas have just restarted with data.
+    fn may_have_lost_past(&self) -> bool {
+        self.tree.first_generation > 1 || self.recent_restart().is_some_and(|restart| restart.revision > 0)
     }
 
     /// Whether this cell still has data of which another cell took over a copy, believing that this one was lost.

@@ -107,10 +107,13 @@ impl State {
             };
             Some(Holding { source, history, target, tenure })
         });
-        let active = self.cell_map.mounts.iter().filter(|it| it.state == MountState::Active);
-        let mounts = active.filter(|it| it.includes(cell)).map(|it| {
+        // The same holds for a removed mount.
+        let shared =
+            self.cell_map.mounts.iter().filter(|it| it.state != MountState::Closed && it.includes(cell));
+        let mounts = shared.map(|it| {
             let scope = Scope::Tree(it.path.clone());
-            Some(Holding { source: scope.clone(), history, target: scope, tenure: Tenure::Mounted })
+            let holding = Holding { source: scope.clone(), history, target: scope, tenure: Tenure::Mounted };
+            (it.state == MountState::Active).then_some(holding)
         });
         let all: Vec<_> = mirrors.chain(ended).chain(mounts).collect();
         (!all.is_empty()).then(|| all.into_iter().flatten().collect())

@@ -117,8 +117,16 @@ fn a_forgotten_mount_raises_the_fence_and_ends_its_locks() {
     let handle = pair.east.open(session, "/s/a");
     pair.east.acquire(session, handle).unwrap();
     declare(&mut pair);
+    assert!(!pair.east.state.is_fenced(), "without a restart, the news may just be late");
+    pair.east.state.begin_timeline(BeginTimeline { id: 1, after_restart: true });
+    declare(&mut pair);
     assert!(pair.east.state.is_fenced() && pair.east.state.handle(session, handle).is_none());
     assert_eq!(pair.east.state.holders_in_doubt(), ["west"]);
+    for state in ["closed", "removed"] {
+        write_map(&mut pair.west, &format!("self west 0\ncell east 1 e:1\nmount {state} east west /s\n"));
+    }
+    declare(&mut pair);
+    assert!(lift(&mut pair, false));
 }
 
 #[test]
