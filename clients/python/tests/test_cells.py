@@ -210,15 +210,19 @@ def test_a_replaced_cell_and_a_closed_mount_do_nothing(west: Cell) -> None:
         eventually(is_certain)
 
 
-def test_a_cell_that_has_lost_a_mount_refuses_it(client: Client, west: Cell, top: str) -> None:
-    with west.connect() as there:
-        text = there.get("/ls/_map").text
-        line = next(line for line in text.splitlines(keepends=True) if line.endswith(f"{top}\n"))
-        for new in (line.replace("active", "closed"), ""):
-            generation = there.get("/ls/_map").stat.content_generation
-            there.set("/ls/_map", text.replace(line, new), if_generation=generation)
-    with pytest.raises(bramah.TransientError):
-        client.set(f"{top}/b", "", timeout=0.3)
+def test_a_cell_that_has_lost_a_mount_refuses_it() -> None:
+    # Such a cell may be fenced, so the other tests cannot share it.
+    with Cell() as east, Cell() as west:
+        introduce(east, west)
+        run(east, "mount", "add", "/d", east.name, west.name)
+        with west.connect() as there:
+            text = there.get("/ls/_map").text
+            line = next(line for line in text.splitlines(keepends=True) if line.endswith("/d\n"))
+            for new in (line.replace("active", "closed"), ""):
+                generation = there.get("/ls/_map").stat.content_generation
+                there.set("/ls/_map", text.replace(line, new), if_generation=generation)
+        with east.connect() as client, pytest.raises(bramah.TransientError):
+            client.set("/d/b", "", timeout=0.3)
 
 
 def test_another_cell_gets_the_same_tls_options() -> None:
