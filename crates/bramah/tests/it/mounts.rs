@@ -1,6 +1,7 @@
 //! `bramah cell` and `bramah mount`, and other commands across a mount.
 
 use std::path::{Path, PathBuf};
+use std::process::Output;
 use std::time::Duration;
 
 use crate::proxy::{Proxy, until};
@@ -32,6 +33,11 @@ fn commands_follow_a_mount() {
     home.json(&["mount", "add", "/d", "test", "west"]);
     assert_eq!([0, 1].map(|_| home.json(&["mount", "remove", "/d"])["removed"] == true), [true, false]);
     home.json(&["cell", "remove", "west"]);
+}
+
+/// Runs commands in a cell, with `--json`.
+fn commands_in(cell: &Layout) -> impl Fn(&[&str]) -> Output {
+    move |arguments| run(&[&["--json", "--addresses", &cell.addresses()], arguments].concat())
 }
 
 fn start_west(home: &ProcessCell) -> (Layout, Replica) {
@@ -91,8 +97,7 @@ fn start_west_with_backups(home: &ProcessCell) -> (Layout, Replica, PathBuf) {
 fn a_restored_cell_leaves_later_mounts_and_its_mirrors_alone_until_it_is_resumed() {
     let home = ProcessCell::start(1);
     let (west, replica, backups) = start_west_with_backups(&home);
-    let in_west =
-        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    let in_west = commands_in(&west);
     home.json(&["set", "-p", "/config/a", "kept"]);
     json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
     json(&in_west(&["mirror", "add", "/ls/test/config"]));
@@ -135,8 +140,7 @@ fn a_restored_cell_leaves_later_mounts_and_its_mirrors_alone_until_it_is_resumed
 fn a_cell_that_is_restored_to_before_a_switch_leaves_the_writes_to_the_other() {
     let home = ProcessCell::start(1);
     let (west, replica, backups) = start_west_with_backups(&home);
-    let in_west =
-        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    let in_west = commands_in(&west);
     json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
     let moment = format!("revision:{}", json(&in_west(&["set", "-p", "/x/f", "old"]))["revision"]);
     json(&in_west(&["set", "/x/f", "later"]));
@@ -172,8 +176,7 @@ fn restore(west: &Layout, old: Replica, backup: &Path, name: &str) -> Replica {
 fn a_switch_that_a_restore_has_undone_is_learned_from_the_other_cell() {
     let home = ProcessCell::start(1);
     let (west, mut replica) = start_west(&home);
-    let in_west =
-        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    let in_west = commands_in(&west);
     json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
     json(&in_west(&["set", "-p", "/x/f", "old"]));
     let [as_source, as_mirror] = ["source", "mirror"].map(|name| home.folder.path().join(name));
@@ -237,8 +240,7 @@ fn a_mirror_of_the_registry_cannot_be_switched_and_a_proxy_is_as_stale_as_it() {
 fn a_restored_cell_grants_nothing_until_it_knows_what_is_its_own() {
     let home = ProcessCell::start(1);
     let (west, mut replica) = start_west(&home);
-    let in_west =
-        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    let in_west = commands_in(&west);
     let file = home.folder.path().join("backup");
     json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
     json(&in_west(&["snapshot", "save", file.to_str().unwrap()]));
@@ -272,8 +274,7 @@ fn a_restored_cell_grants_nothing_until_it_knows_what_is_its_own() {
 fn a_restored_cell_yields_to_a_promoted_mirror_also_if_that_has_passed_the_data_on() {
     let home = ProcessCell::start(1);
     let (west, mut replica) = start_west(&home);
-    let in_west =
-        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    let in_west = commands_in(&west);
     let file = home.folder.path().join("backup");
     json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
     json(&in_west(&["set", "-p", "/x/f", "old"]));
@@ -294,8 +295,7 @@ fn a_restored_cell_yields_to_a_promoted_mirror_also_if_that_has_passed_the_data_
 fn a_restored_source_yields_to_a_cell_that_it_never_listed() {
     let home = ProcessCell::start(1);
     let (west, mut replica) = start_west(&home);
-    let in_west =
-        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    let in_west = commands_in(&west);
     let [early, late] = ["early", "late"].map(|name| home.folder.path().join(name));
     json(&in_west(&["set", "-p", "/x/f", "old"]));
     json(&in_west(&["snapshot", "save", early.to_str().unwrap()]));
@@ -319,8 +319,7 @@ fn a_restored_source_yields_to_a_cell_that_it_never_listed() {
     // At other addresses, nobody can tell it.
     let moved = Layout { cell: "west", ..Layout::new(1) };
     let _replica = restore(&moved, replica, &late, "3");
-    let in_moved =
-        |arguments: &[&str]| run(&[&["--json", "--addresses", &moved.addresses()], arguments].concat());
+    let in_moved = commands_in(&moved);
     assert!(!in_moved(&["set", "/x/f", "split", "--timeout", "1s"]).status.success());
     assert_fails(&in_moved(&["cell", "resume"]), 1, &["bramah cell add test"]);
     json(&in_moved(&["cell", "add", "test", &home.layout.addresses()]));
@@ -332,8 +331,7 @@ fn a_restored_source_yields_to_a_cell_that_it_never_listed() {
 fn a_source_that_returns_after_a_promotion_warns_until_it_is_resumed() {
     let home = ProcessCell::start(1);
     let (west, replica) = start_west(&home);
-    let in_west =
-        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    let in_west = commands_in(&west);
     json(&in_west(&["set", "-p", "/x/f", "old"]));
     until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
     home.json(&["mirror", "wait", "/x"]);
@@ -352,8 +350,7 @@ fn a_source_that_returns_after_a_promotion_warns_until_it_is_resumed() {
 fn an_operator_can_overrule_the_promotion_of_a_whole_tree() {
     let home = ProcessCell::start(1);
     let (west, replica) = start_west(&home);
-    let in_west =
-        |arguments: &[&str]| run(&[&["--json", "--addresses", &west.addresses()], arguments].concat());
+    let in_west = commands_in(&west);
     let file = home.folder.path().join("backup");
     json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
     json(&in_west(&["snapshot", "save", file.to_str().unwrap()]));
