@@ -29,9 +29,9 @@ impl Mirrors {
     /// Runs while this replica leads.
     pub(super) async fn declare_to_all(self: &Arc<Self>) {
         let sources = || {
-            let state = self.front.cell.view();
-            let listed = state.cell_map().cells.iter().map(|cell| cell.name.clone());
-            listed.filter(|cell| state.holdings_of(cell).is_some()).collect()
+            let map = self.front.cell.read(|state| Arc::clone(state.cell_map()));
+            let listed = map.cells.iter().map(|cell| cell.name.clone());
+            listed.filter(|cell| self.front.cell.read(|state| state.holdings_of(cell).is_some())).collect()
         };
         super::keep_tasks(sources, |cell| Arc::clone(self).declare_to(cell)).await;
     }
