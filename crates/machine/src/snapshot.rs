@@ -387,6 +387,7 @@ impl State {
             spares: spares.into(),
             cell_map: Arc::default(),
             has_fence: false,
+            claims: Arc::default(),
             mirrors: Default::default(),
             work_left: 0,
             compares_left: 0,

@@ -18,6 +18,7 @@ pub use self::fence::LiftFence;
 pub use self::standby::Standby;
 use crate::acl::Principal;
 use crate::cell_map::CellMap;
+use crate::claims::Claims;
 use crate::declarations::Declarations;
 use crate::handle::Handles;
 use crate::keys::Keys;
@@ -72,6 +73,8 @@ pub struct State {
     pub(crate) has_fence: bool,
     /// Derived from their files in the tree.
     pub(crate) mirrors: Mirrors,
+    /// Derived from the records of holders in the tree.
+    pub(crate) claims: Arc<Claims>,
     /// How many more nodes and handles the commands of this entry may go through. It is not replicated, because it
     /// begins again with each entry.
     pub(crate) work_left: usize,
@@ -107,6 +110,7 @@ impl State {
             spares: imbl::Vector::new(),
             cell_map: Arc::default(),
             has_fence: false,
+            claims: Arc::default(),
             mirrors: Mirrors::default(),
             work_left: WORK_PER_ENTRY,
             compares_left: COMPARES_PER_ENTRY,
@@ -285,6 +289,7 @@ impl State {
     /// Computes the fields that are derived from internal files, for a state that was read from a snapshot.
     pub(crate) fn load_internal_files(&mut self) -> Result<(), String> {
         self.load_fence();
+        self.load_claims();
         self.load_cell_map()?;
         self.load_mirrors()
     }

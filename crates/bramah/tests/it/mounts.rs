@@ -290,6 +290,16 @@ fn a_restored_cell_yields_to_a_promoted_mirror_also_if_that_has_passed_the_data_
     assert_fails(&in_west(&["cell", "resume"]), 1, &["passed it on", "--force"]);
 }
 
+/// Saves a backup as soon as the cell knows that another one mirrors it.
+fn save_with_holder(cell: &Layout, file: &Path) {
+    let is_known = || {
+        let _ = std::fs::remove_file(file);
+        json(&commands_in(cell)(&["snapshot", "save", file.to_str().unwrap()]));
+        std::fs::read(file).unwrap().windows(12).any(|name| name == b"/ls/holders/")
+    };
+    assert!(look_until(is_known, |is| *is));
+}
+
 /// Guarantee M-3, in the usual setup: only the cell with the mirror lists the other.
 #[test]
 fn a_restored_source_yields_to_a_cell_that_it_never_listed() {
@@ -300,12 +310,7 @@ fn a_restored_source_yields_to_a_cell_that_it_never_listed() {
     json(&in_west(&["set", "-p", "/x/f", "old"]));
     json(&in_west(&["snapshot", "save", early.to_str().unwrap()]));
     until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
-    let is_known = || {
-        let _ = std::fs::remove_file(&late);
-        json(&in_west(&["snapshot", "save", late.to_str().unwrap()]));
-        std::fs::read(&late).unwrap().windows(12).any(|name| name == b"/ls/holders/")
-    };
-    assert!(look_until(is_known, |is| *is));
+    save_with_holder(&west, &late);
 
     // The mirror shows by itself that it has taken nothing.
     replica = restore(&west, replica, &late, "1");
@@ -327,17 +332,23 @@ fn a_restored_source_yields_to_a_cell_that_it_never_listed() {
     json(&in_moved(&["set", "/own", "x"]));
 }
 
+/// Guarantee M-4.
 #[test]
-fn a_source_that_returns_after_a_promotion_warns_until_it_is_resumed() {
+fn a_source_that_returns_after_a_promotion_grants_no_lock_and_warns_until_it_is_resumed() {
     let home = ProcessCell::start(1);
     let (west, replica) = start_west(&home);
     let in_west = commands_in(&west);
     json(&in_west(&["set", "-p", "/x/f", "old"]));
     until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
     home.json(&["mirror", "wait", "/x"]);
+    save_with_holder(&west, &home.folder.path().join("backup"));
     drop(replica);
     home.json(&["mirror", "promote", "/x"]);
     let _replica = Replica::spawn(&mut west.server(1, &home.folder.path().join("west")));
+    until_success(|| in_west(&["ls", "/"]));
+    assert!(!in_west(&["lock", "/x/f", "--", "true"]).status.success());
+    assert_fails(&in_west(&["lock", "/x/f", "--", "true"]), 1, &["the cell test has taken over /x"]);
+    json(&in_west(&["set", "/x/f", "still writable"]));
     let warns = || stdout(&in_west(&["status"])).contains("still writable here");
     assert!(look_until(warns, |does| *does));
     json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));

@@ -74,6 +74,11 @@ impl Acquire {
         handle: &Handle,
         events: &mut Vec<Event>,
     ) -> Outcome {
+        if let Some((cell, scope)) = state.claims.dispute_at(&handle.path) {
+            return Err(Refusal::invalid(format!(
+                "the cell {cell} has taken over {scope}, and grants its locks; use that cell, or run `bramah cell resume` here"
+            )));
+        }
         if !state.try_acquire(who, handle, self.shared, events) {
             if !self.wait {
                 return Err(state.lock_held(handle));

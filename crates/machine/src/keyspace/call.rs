@@ -14,6 +14,7 @@ use super::version::{KeyEvent, Version, bytes_of};
 use super::{Alarm, Import, Keyspace};
 use crate::HISTORY_VERSION;
 use crate::acl::Principal;
+use crate::claims::Claims;
 use crate::mirror_table::Mirrors;
 use crate::planted::{self, Bug};
 use crate::version::LAPSE_VERSION;
@@ -130,6 +131,9 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) is_fenced: bool,
     /// A new history grants no locks yet.
     pub(crate) delays_locks: bool,
+    pub(crate) claims: &'a Claims,
+    /// All replicas have just restarted.
+    pub(crate) has_restarted: bool,
     pub(crate) now_ms: u64,
     /// The revision of a keyspace that was not written to in this history.
     pub(crate) first_revision: i64,
@@ -139,7 +143,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) work_left: &'a mut usize,
 }
 
-fn has_step(operation: &Operation, is_wanted: fn(&Step) -> bool) -> bool {
+fn has_step(operation: &Operation, is_wanted: impl Fn(&Step) -> bool) -> bool {
     match operation {
         Operation::Step(step) => is_wanted(step),
         Operation::Txn(txn) => txn.steps().any(is_wanted),
@@ -154,6 +158,16 @@ fn writes(step: &Step) -> bool {
 /// etcd's locks and elections have no call of their own in most clients. A contender puts a key that is named after its lease.
 fn joins_lock(step: &Step) -> bool {
     matches!(step, Step::Put(Put { key, lease: Some(lease @ 1..), .. }) if key.ends_with(format!("/{lease:x}").as_bytes()))
+}
+
+impl Surroundings<'_> {
+    /// Whether a step asks for a lock that another cell may grant too. In disputed data, any key with a lease may be a lock.
+    fn contests(&self, step: &Step) -> bool {
+        let Step::Put(Put { key, lease: Some(1..), .. }) = step else { return false };
+        self.claims.disputes_key(key)
+            || ((self.delays_locks || (self.has_restarted && self.claims.awaits_key(key)))
+                && joins_lock(step))
+    }
 }
 
 impl Keyspace {
@@ -244,10 +258,11 @@ impl Keyspace {
             _ if self.changes_mirror(operation, around) => Err(Error::PermissionDenied),
             // The released errors have no better way to say "not now".
             _ if around.is_fenced && has_step(operation, writes) => Err(Error::TooManyRequests),
-            _ if around.delays_locks && has_step(operation, joins_lock) => Err(Error::TooManyRequests),
+            _ if has_step(operation, |step| around.contests(step)) => Err(Error::TooManyRequests),
             Operation::Import(..) => caller()?.permit_administration(),
             _ if self.is_importing() => Err(Error::Importing),
             Operation::Auth(_) | Operation::Alarm(..) => caller()?.permit_administration(),
+            Operation::Renew(id) if self.has_disputed_keys(*id, around.claims) => Err(Error::LeaseNotFound),
             Operation::Renew(id) => caller()?.permit_using_lease(*id),
             _ if is_corrupt => Err(Error::Corrupt),
             Operation::Step(step) => step.permit(&caller()?),
@@ -256,6 +271,10 @@ impl Keyspace {
             Operation::Grant { .. } => caller().map(drop),
             Operation::Revoke(id) => caller()?.permit_using_lease(*id),
         }
+    }
+
+    fn has_disputed_keys(&self, lease: i64, claims: &Claims) -> bool {
+        !claims.disputed.is_empty() && self.store.keys_of_lease(lease).any(|key| claims.disputes_key(key))
     }
 
     fn changes_mirror(&self, operation: &Operation, around: &Surroundings<'_>) -> bool {

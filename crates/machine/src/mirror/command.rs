@@ -60,8 +60,14 @@ pub enum Action {
     Past { at: Position, past: SourcePast },
     /// Records that the other cell has all the data that was handed over, which gives the mirror the revision 0.
     Confirm,
-    /// Replaces the record of a cell that has declared its holdings, and gives up some of them. It concerns no existing mirror.
-    Declared { cell: String, history: u64, holder: Option<Holder>, yielded: Vec<Holding> },
+    /// Replaces the record of a cell that has declared its holdings, and gives up some of them, or their locks. It concerns no existing mirror.
+    Declared {
+        cell: String,
+        history: u64,
+        holder: Option<Holder>,
+        yielded: Vec<Holding>,
+        disputed: Vec<Scope>,
+    },
 }
 
 impl Mirror {
@@ -186,7 +192,7 @@ impl MirrorCommand {
             | Action::TakeOver { .. }
             | Action::HandOver { .. } => true,
             Action::Step { pieces, rest, .. } => *pieces > 0 || rest.len() > SMALL_STEP_BYTES,
-            Action::Declared { yielded, .. } => !yielded.is_empty(),
+            Action::Declared { yielded, disputed, .. } => !yielded.is_empty() || !disputed.is_empty(),
             Action::Resume => matches!(self.target, Scope::Keys(_)),
             Action::Resync { .. }
             | Action::Stage { .. }

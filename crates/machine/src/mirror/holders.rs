@@ -1,6 +1,7 @@
 //! A source remembers the cells that declare holdings, and gives up the data that it finds to be theirs (guarantee M-3).
 
 use super::command::{Action, MirrorCommand};
+use super::contested_locks::Disputes;
 use super::holdings::{Declaration, Holder, Holding, Standing, Tenure};
 use super::item::append;
 use crate::cell_map::{MAX_CELLS, check_name, is_always_own};
@@ -13,6 +14,8 @@ use crate::{Event, Path, Principal, Refusal, State};
 const RECORDS: &str = "/ls/holders/";
 /// More than a cell can have of mirrors, ended mirrors and mounts together.
 const MAX_HOLDINGS: usize = 2048;
+/// For all their paths and prefixes, which a mere reader can have stored.
+const MAX_HOLDING_BYTES: usize = 256 << 10;
 
 #[doc(hidden)]
 impl State {
@@ -27,37 +30,34 @@ impl State {
         Declaration { cell, history, holdings }: &Declaration,
     ) -> Result<Option<MirrorCommand>, Refusal> {
         check_name(cell).map_err(Refusal::invalid)?;
-        if holdings.len() > MAX_HOLDINGS {
-            return Err(Refusal::invalid(format!("a cell can declare at most {MAX_HOLDINGS} holdings")));
+        let bytes: usize = holdings.iter().map(|it| it.source.as_bytes().len()).sum();
+        if holdings.len() > MAX_HOLDINGS || bytes > MAX_HOLDING_BYTES {
+            return Err(Refusal::invalid(format!(
+                "a cell can declare at most {MAX_HOLDINGS} holdings, with names of {MAX_HOLDING_BYTES} bytes"
+            )));
         }
         let before = self.holders().find(|(known, _)| known == cell).map(|(_, holder)| holder);
-        let standing = before.as_ref().map(|holder| &holder.standing);
-        let is_known = |it: &Holding| match standing {
-            Some(Standing::Heard(known)) => known.contains(&it.digest()),
-            Some(Standing::Waived) => true,
-            Some(Standing::Unheard) | None => false,
-        };
-        let is_administrator = self.administers(principal);
-        // A reader must not be able to make data read-only whenever it likes.
-        let may_claim = |it: &Holding| {
-            let is_open = || self.is_fenced() || self.delays_all_locks() || self.recent_restart().is_some();
-            // News of a mount can arrive after its removal, so it stops only a cell that may have lost its past.
-            (it.tenure != Tenure::Mounted || self.may_have_lost_past())
-                && (is_administrator || (is_open() && self.may_read_around(principal, &it.source)))
-        };
+        let is_known = |it: &Holding| before.as_ref().is_some_and(|holder| holder.standing.knows(it));
         let forgotten = holdings.iter().filter(|it| self.has_forgotten(it, before.as_ref()));
-        let (forgotten, unproven): (Vec<_>, Vec<_>) = forgotten.partition(|it| is_known(it) || may_claim(it));
+        let (forgotten, unproven): (Vec<_>, Vec<_>) =
+            forgotten.partition(|it| is_known(it) || self.may_claim(principal, it));
         let digests = forgotten.iter().map(|it| it.digest()).collect::<Vec<u64>>();
         let yielded: Vec<Holding> = forgotten.into_iter().filter(|it| !is_known(it)).cloned().collect();
-        let is_rival = !unproven.is_empty() || holdings.iter().any(|it| self.has_outlived(it));
+        let Disputes { all: disputes, begun: disputed, is_unproven } =
+            self.disputes(principal, holdings, before.as_ref());
+        let is_unproven = is_unproven || !unproven.is_empty();
         let is_kept =
-            is_rival || !digests.is_empty() || holdings.iter().any(|it| it.tenure != Tenure::Mounted);
+            is_unproven || !digests.is_empty() || holdings.iter().any(|it| it.tenure != Tenure::Mounted);
         let holder = is_kept.then(|| Holder {
             source: name.into(),
             principal: principal.clone(),
             standing: Standing::Heard(digests),
-            is_rival,
+            is_rival: is_unproven || disputes.iter().any(|(_, scope)| scope.is_some()),
             promoted_copies: self.promoted_copies(cell, holdings),
+            shared: self.shared_among(principal, holdings),
+            // The entry that notes a restart may still be under way, and will let this claim count.
+            is_awaited: is_unproven,
+            disputes,
         });
         if self.version < LAPSE_VERSION || holder == before {
             return Ok(None);
@@ -72,8 +72,16 @@ impl State {
         if !is_trusted {
             self.permissions(principal).permit_administration()?;
         }
-        let action = Action::Declared { cell: cell.clone(), history: *history, holder, yielded };
+        let action = Action::Declared { cell: cell.clone(), history: *history, holder, yielded, disputed };
         Ok(Some(MirrorCommand::new(0, Scope::Tree(Path::root()), action)))
+    }
+
+    /// Whether a holding may take effect. A reader must not be able to make data read-only whenever it likes.
+    pub(super) fn may_claim(&self, principal: &Principal, holding: &Holding) -> bool {
+        let is_open = self.is_fenced() || self.delays_all_locks() || self.recent_restart().is_some();
+        // News of a mount can arrive after its removal, so it stops only a cell that may have lost its past.
+        (holding.tenure != Tenure::Mounted || self.may_have_lost_past())
+            && (self.administers(principal) || (is_open && self.may_read_around(principal, &holding.source)))
     }
 
     /// Whether this cell takes the data for its own, although it has lost a past in which that became another's.
@@ -97,16 +105,8 @@ impl State {
         self.tree.first_generation > 1 || self.recent_restart().is_some_and(|restart| restart.revision > 0)
     }
 
-    /// Whether this cell still has data of which another cell took over a copy, believing that this one was lost.
-    fn has_outlived(&self, holding: &Holding) -> bool {
-        matches!(holding.tenure, Tenure::FailedOver(_))
-            && holding.history == self.history.id
-            && self.overlooks(holding)
-            && self.has_any_of(&holding.source)
-    }
-
     /// Whether the data is writable in the other cell, and this one has no record of that.
-    fn overlooks(&self, Holding { source, history, tenure, .. }: &Holding) -> bool {
+    pub(super) fn overlooks(&self, Holding { source, history, tenure, .. }: &Holding) -> bool {
         let is_own = matches!(source, Scope::Tree(top) if is_always_own(top));
         let is_namesake = *history != self.history.id && self.history.began_empty;
         if is_own || is_namesake || planted::is(Bug::RestoreUnfenced) {
@@ -140,7 +140,7 @@ impl State {
     }
 
     /// A restore may have taken the top of a subtree away.
-    fn may_read_around(&self, principal: &Principal, scope: &Scope) -> bool {
+    pub(super) fn may_read_around(&self, principal: &Principal, scope: &Scope) -> bool {
         let Scope::Tree(top) = scope else { return self.may_read_scope(principal, scope) };
         let nearest =
             std::iter::successors(Some(top.clone()), Path::parent).find(|at| self.node(at).is_some());
@@ -149,9 +149,13 @@ impl State {
 
     pub(super) fn record_holder(&mut self, cell: &str, holder: Option<&Holder>) {
         let (path, mut encoded) = (Path::internal(&format!("{RECORDS}{cell}")), Vec::new());
-        let Some(holder) = holder else { return drop(self.tree.nodes.remove(&path)) };
-        append(holder, &mut encoded);
-        self.write_internal(path, encoded.into());
+        if let Some(holder) = holder {
+            append(holder, &mut encoded);
+            self.write_internal(path, encoded.into());
+        } else {
+            self.tree.nodes.remove(&path);
+        }
+        self.load_claims();
     }
 
     /// Makes forgotten data a paused mirror of its holder, or else raises the fence. A cell that is fenced already leaves the
@@ -194,21 +198,20 @@ impl State {
     pub(crate) fn doubt_holders(&mut self, name: &str) -> bool {
         for (cell, holder) in self.holders().collect::<Vec<_>>() {
             let stays = holder.source == name && holder.standing != Standing::Waived;
-            let kept = stays.then_some(Holder { standing: Standing::Unheard, is_rival: false, ..holder });
+            let kept = stays.then_some(holder.settled(Standing::Unheard));
             self.record_holder(&cell, kept.as_ref());
         }
         self.holders().next().is_some()
     }
 
-    /// Stops waiting for the holders that have not declared anything, and with `rivals`, also for those.
-    pub(crate) fn waive_holders(&mut self, rivals: bool) {
-        let waived =
-            self.holders().filter(|(_, it)| it.standing == Standing::Unheard || (rivals && it.is_rival));
-        for (cell, holder) in waived.collect::<Vec<_>>() {
-            self.record_holder(
-                &cell,
-                Some(&Holder { standing: Standing::Waived, is_rival: false, ..holder }),
-            );
+    /// Stops waiting for the holders that have not declared anything. An operator also overrules the rivals, and the wait after a restart.
+    pub(crate) fn waive_holders(&mut self, overrules: bool) {
+        for (cell, holder) in self.holders().collect::<Vec<_>>() {
+            if holder.standing == Standing::Unheard || (overrules && holder.is_rival) {
+                self.record_holder(&cell, Some(&holder.settled(Standing::Waived)));
+            } else if overrules && holder.is_awaited {
+                self.record_holder(&cell, Some(&Holder { shared: Vec::new(), ..holder }));
+            }
         }
     }
 

@@ -66,6 +66,12 @@ pub struct Holder {
     pub(super) is_rival: bool,
     /// The highest revision at which it has promoted a copy of each of this cell's mirrors, by their ids.
     pub(super) promoted_copies: Vec<(u64, u64)>,
+    /// The data that a switch may move between the two cells.
+    pub(super) shared: Vec<Scope>,
+    /// It has not shown since all replicas restarted that this data is still here.
+    pub(super) is_awaited: bool,
+    /// The digests of its fail-overs, each with the data whose locks this cell refuses until the matter is settled.
+    pub(super) disputes: Vec<(u64, Option<Scope>)>,
 }
 
 /// What is known of a holder. The order is part of the durable format.
@@ -77,6 +83,25 @@ pub(super) enum Standing {
     Waived,
     /// The digests of its holdings that this cell has forgotten. Each takes effect once, so that an operator can overrule it.
     Heard(Vec<u64>),
+}
+
+impl Holder {
+    /// The record of a holder that keeps this cell from no locks.
+    pub(super) fn settled(self, standing: Standing) -> Holder {
+        let disputes = self.disputes.iter().map(|(digest, _)| (*digest, None)).collect();
+        Holder { standing, is_rival: false, shared: Vec::new(), disputes, ..self }
+    }
+}
+
+impl Standing {
+    /// Whether a holding that this cell has forgotten has had its effect.
+    pub(super) fn knows(&self, holding: &Holding) -> bool {
+        match self {
+            Standing::Unheard => false,
+            Standing::Waived => true,
+            Standing::Heard(known) => known.contains(&holding.digest()),
+        }
+    }
 }
 
 impl Holding {

@@ -14,6 +14,7 @@ mod nodes;
 mod command;
 mod step;
 mod administration;
+mod contested_locks;
 mod holders;
 #[cfg(test)]
 mod tests;

@@ -88,6 +88,8 @@ impl State {
             mirrors: &self.mirrors,
             is_fenced: self.is_fenced(),
             delays_locks: self.version >= LAPSE_VERSION && self.delays_all_locks(),
+            claims: &self.claims,
+            has_restarted: self.recent_restart().is_some(),
             now_ms: self.time_ms,
             first_revision: self.tree.first_generation as i64,
             quota_bytes: self.keyspace_quota(),

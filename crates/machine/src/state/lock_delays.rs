@@ -16,6 +16,9 @@ use crate::{Event, HandleId, MAX_LEASE_MS, MAX_LOCK_DELAY_MS, Path, Refusal, Ses
 /// How many ended lock-delays of deleted nodes are forgotten with each command.
 const CLEARED_PER_COMMAND: usize = 16;
 
+/// A lock that waits for another cell is delayed by this much at a time, so that it is granted soon after that has been heard.
+const AWAITING_STEP_MS: u64 = 250;
+
 /// The delay of a whole subtree is stored below this name, and that of the whole tree as the root's own.
 const SUBTREES: &str = "/ls/delays/";
 
@@ -104,6 +107,12 @@ impl State {
 
     fn orphaned_delay(&self, path: &Path) -> Option<u64> {
         self.locks.orphaned_delays.by_path.get(path).copied().filter(|end_ms| *end_ms > self.time_ms)
+    }
+
+    /// Until when a lock that is free must be delayed, because a rollback may have undone a switch (guarantee M-4).
+    pub(crate) fn delay_for_holders(&self, path: &Path) -> Option<u64> {
+        let until_ms = self.recent_restart().filter(|_| self.claims.awaits(path))?.until_ms;
+        Some(until_ms.min(self.time_ms.saturating_add(AWAITING_STEP_MS)))
     }
 
     /// Whether a deleted node with this name, or an earlier history, has left a lock-delay that has not ended.

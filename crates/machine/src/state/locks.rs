@@ -75,7 +75,7 @@ impl State {
     ) -> bool {
         let lock = self.locks.table.get(&handle.instance);
         let free = lock.is_none_or(|lock| lock.waiters.is_empty() && lock.takes(shared));
-        if !free || self.inherits_delay(&handle.path) {
+        if !free || self.inherits_delay(&handle.path) || self.delay_for_holders(&handle.path).is_some() {
             return false;
         }
         self.hold(who, &handle.path, handle.instance, shared, false, events);
@@ -115,6 +115,9 @@ impl State {
         let lock = self.locks.entry(&handle.path, handle.instance);
         lock.waiters.insert(ticket, Waiter { session, handle: id, shared, since_ms: now_ms });
         self.inherit_delay(&handle.path);
+        if let Some(end_ms) = self.delay_for_holders(&handle.path) {
+            self.delay_lock(&handle.path, end_ms);
+        }
         self.handles.place(session, id, Place::Waiting { ticket });
         self.emit_wanted(handle.instance, &handle.path, shared, events);
     }
@@ -206,6 +209,9 @@ impl State {
                     self.emit_wanted(instance, &path, shared, events);
                 }
                 return;
+            }
+            if let Some(end_ms) = self.delay_for_holders(&path) {
+                return self.delay_lock(&path, end_ms);
             }
             given = true;
             self.count_work(1);

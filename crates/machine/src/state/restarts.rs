@@ -8,6 +8,7 @@ impl State {
     pub(crate) fn begin_timeline(&mut self, begin: BeginTimeline) {
         let revision = self.revision();
         if begin.after_restart && !self.timelines.contains(begin.id) {
+            self.await_holders();
             self.timelines.restart = Some(Restart {
                 revision: self.recent_restart().map_or(revision, |earlier| earlier.revision),
                 newest_session: self.sessions.opened,

@@ -30,6 +30,10 @@ const LOCKS_DELAYED: Status = Status::of(
     Code::Unavailable,
     "etcdserver: this cell was restored, and grants no locks until its lock-delay is over",
 );
+const LOCKS_CONTESTED: Status = Status::of(
+    Code::Unavailable,
+    "etcdserver: another cell may grant the locks and leases of this key; see `bramah status`",
+);
 
 impl Etcd {
     /// A token of the cell counts first, then one of etcd's Auth, then the certificate.
@@ -85,7 +89,8 @@ impl Etcd {
             false if state.is_fenced() => {
                 Some(Status::new(Code::Unavailable, format_args!("etcdserver: {FENCED}")))
             }
-            false => state.delays_all_locks().then_some(LOCKS_DELAYED),
+            false if state.delays_all_locks() => Some(LOCKS_DELAYED),
+            false => state.has_contested_locks().then_some(LOCKS_CONTESTED),
         };
         self.front.cell.read(cause).unwrap_or(status)
     }

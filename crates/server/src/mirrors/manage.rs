@@ -50,7 +50,11 @@ impl Mirrors {
         if verb == Verb::LiftFence {
             let root = Scope::Tree(Path::root());
             self.permit(by, &root)?;
-            if self.front.cell.read(|state| state.is_fenced() || !state.rivals().is_empty()) {
+            if self
+                .front
+                .cell
+                .read(|state| state.is_fenced() || state.has_contested_locks() || !state.rivals().is_empty())
+            {
                 self.lift_fence(true, deadline).await?;
                 self.record(sender, "lift_fence", &root);
             }

@@ -53,12 +53,16 @@ pub(crate) fn warnings(state: &State) -> BTreeSet<String> {
             "the cell {cell} has taken over data that is still writable here: keep clients away, and run `bramah cell resume`"
         )
     });
+    let awaited = state.awaited_holders().into_iter().filter(|_| !state.is_fenced()).map(|cell| {
+        format!("all replicas have restarted, and the locks in data that the cell {cell} mirrors wait to hear from it")
+    });
     state
         .mirrors()
         .filter(|mirror| !mirror.trouble.is_empty())
         .map(warning)
         .chain(fence)
         .chain(rivals)
+        .chain(awaited)
         .collect()
 }
 

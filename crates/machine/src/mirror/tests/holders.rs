@@ -147,17 +147,134 @@ fn a_reader_can_claim_data_only_after_a_restart_and_only_in_its_own_name() {
     assert_refused(&mut pair.east, write("/s/a", "2"), "read-only");
 }
 
+fn restart(cell: &mut Cell) {
+    cell.state.begin_timeline(BeginTimeline { id: cell.moment.time_ms, after_restart: true });
+    cell.state = reloaded(&cell.state);
+}
+
+fn pass(cell: &mut Cell, ms: u64) {
+    cell.moment.time_ms += ms;
+    cell.run(Command::PassTime).unwrap();
+}
+
+fn contender(cell: &mut Cell, name: &str) -> (crate::SessionId, crate::HandleId) {
+    cell.run(write(name, "")).unwrap();
+    let session = cell.open_session();
+    (session, cell.open(session, name))
+}
+
+fn can_lock(cell: &mut Cell, name: &str) -> bool {
+    let (session, handle) = contender(cell, name);
+    cell.try_acquire(session, handle).is_ok() && cell.release(session, handle).is_ok()
+}
+
+fn fail_over(pair: &mut Pair) {
+    pair.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms: None, end: End::FailOver }).unwrap();
+}
+
 #[test]
-fn a_source_that_returns_after_a_fail_over_has_a_rival_until_it_drops_the_data() {
-    for (end, rivals) in [(End::Promotion, 0), (End::FailOver, 1)] {
-        let mut pair = pair(tree("/s"), tree("/m"));
-        pair.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms: None, end }).unwrap();
-        declare(&mut pair);
-        assert_eq!(pair.east.state.rivals().len(), rivals);
-        pair.east.run(delete_tree("/s")).unwrap();
-        declare(&mut pair);
-        assert!(pair.east.state.rivals().is_empty());
+fn after_a_restart_the_locks_in_mirrored_data_wait_for_a_declaration() {
+    let mut pair = pair(tree("/s"), tree("/m"));
+    declare(&mut pair);
+    let [holder, waiter, late] = ["/s/a", "/s/a", "/s/b"].map(|name| contender(&mut pair.east, name));
+    for (session, handle) in [holder, waiter] {
+        pair.east.acquire(session, handle).unwrap();
     }
+    restart(&mut pair.east);
+    assert_eq!(pair.east.state.awaited_holders(), ["west"]);
+    assert!(pair.east.holds(holder.0, holder.1) && can_lock(&mut pair.east, "/own"));
+    pair.east.release(holder.0, holder.1).unwrap();
+    pair.east.acquire(late.0, late.1).unwrap();
+    for is_heard in [false, true] {
+        assert!(!is_heard || declare(&mut pair));
+        pass(&mut pair.east, 250);
+        assert_eq!([waiter, late].map(|(session, handle)| pair.east.holds(session, handle)), [is_heard; 2]);
+    }
+    assert!(!pair.east.state.has_contested_locks());
+}
+
+#[test]
+fn a_silent_holder_costs_one_wait_which_an_operator_can_end() {
+    for is_overruled in [false, true] {
+        let mut pair = pair(tree("/s"), tree("/m"));
+        declare(&mut pair);
+        for _ in 0..2 {
+            restart(&mut pair.east);
+            pass(&mut pair.east, 119_000);
+            assert!(!can_lock(&mut pair.east, "/s/a"));
+        }
+        match is_overruled {
+            true => assert!(lift(&mut pair, true)),
+            false => pass(&mut pair.east, 1_000),
+        }
+        assert!(can_lock(&mut pair.east, "/s/a"));
+        restart(&mut pair.east);
+        assert!(can_lock(&mut pair.east, "/s/a") && pair.east.state.awaited_holders().is_empty());
+    }
+}
+
+#[test]
+fn a_source_that_returns_after_a_fail_over_grants_no_locks_until_it_is_a_mirror() {
+    let mut pair = pair(tree("/s"), tree("/m"));
+    let (session, handle) = contender(&mut pair.east, "/s/a");
+    pair.east.acquire(session, handle).unwrap();
+    fail_over(&mut pair);
+    assert_eq!([declare(&mut pair), declare(&mut pair)], [true, false]);
+    assert!(pair.east.state.handle(session, handle).is_none() && can_lock(&mut pair.east, "/own"));
+    pair.east.run(delete_tree("/s")).unwrap();
+    declare(&mut pair);
+    pair.east.run(write("/s/new", "")).unwrap();
+    assert!(!can_lock(&mut pair.east, "/s/new"));
+    assert_eq!(pair.east.state.rivals(), ["west"]);
+
+    pair.east.run(delete_tree("/s")).unwrap();
+    pair.east.run(addition(7, &pair.west, tree("/m"), tree("/s"))).unwrap();
+    declare(&mut pair);
+    pair.east.run(MirrorCommand::new(7, tree("/s"), Action::Remove).into()).unwrap();
+    pair.east.run(write("/s/new", "")).unwrap();
+    declare(&mut pair);
+    assert!(can_lock(&mut pair.east, "/s/new") && pair.east.state.rivals().is_empty());
+}
+
+#[test]
+fn an_operator_can_overrule_a_fail_over_and_a_reader_needs_a_restart_to_claim_one() {
+    let mut pair = pair(tree("/s"), tree("/m"));
+    pair.east.run(write("/acl/admins", "ann")).unwrap();
+    let names = AclNames { change_acl: "admins".into(), ..AclNames::default() };
+    pair.east.run(Command::SetAcl(SetAcl { path: path("/"), names, if_generation: None })).unwrap();
+    fail_over(&mut pair);
+    declare(&mut pair);
+    assert!(can_lock(&mut pair.east, "/s/a") && pair.east.state.rivals() == ["west"]);
+    restart(&mut pair.east);
+    declare(&mut pair);
+    assert!(!can_lock(&mut pair.east, "/s/a") && lift(&mut pair, true));
+    declare(&mut pair);
+    assert!(can_lock(&mut pair.east, "/s/a") && pair.east.state.rivals().is_empty());
+}
+
+#[test]
+fn the_locks_of_etcd_wait_after_a_restart_and_end_after_a_fail_over() {
+    let mut pair = pair(keys("k"), keys("k"));
+    declare(&mut pair);
+    for id in [0xa, 0xb] {
+        call(&mut pair.east, Operation::Grant { id, ttl: 10 }).unwrap();
+    }
+    restart(&mut pair.east);
+    let puts = |cell: &mut Cell| {
+        [("k/a", 0xa), ("k/event", 0xa), ("k/plain", 0), ("own/b", 0xb)]
+            .map(|(key, lease)| call(cell, put(key, lease)).is_ok())
+    };
+    assert_eq!(puts(&mut pair.east), [false, true, true, true]);
+    declare(&mut pair);
+    assert_eq!(puts(&mut pair.east), [true; 4]);
+
+    let seen = pair.east.state.keyspace().store().revision();
+    fail_over(&mut pair);
+    declare(&mut pair);
+    assert!(pair.east.state.keyspace().store().compacted() > seen + 1, "a waiter must not see its turn come");
+    assert_eq!(puts(&mut pair.east), [false, false, true, true]);
+    let renewed = [0xa, 0xb].map(|id| call(&mut pair.east, Operation::Renew(id)));
+    assert_eq!(renewed, [Err(keyspace::Error::LeaseNotFound), Ok(())]);
 }
 
 #[test]

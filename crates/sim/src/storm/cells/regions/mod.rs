@@ -142,7 +142,7 @@ impl Storm {
                 self.operate(source, Task::Resume);
             }
         }
-        self.regions.record.excuse(false);
+        self.regions.record.end_excuse();
         self.regions.record.set_disaster(false);
         self.fired(fault);
         format!("{source} was the source, and now {} is", self.regions.roles[0])
@@ -159,7 +159,7 @@ impl Storm {
         self.stop_region(source);
         self.run_for(1_000);
         self.regions.record.lose_all_after(self.counter_in(standby));
-        self.regions.record.excuse(false);
+        self.regions.record.end_excuse();
         // A brief fault would end with a restart of all replicas.
         let brief_faults = std::mem::take(&mut self.regions.brief_faults);
         self.operate(standby, Task::Promote);
@@ -207,7 +207,7 @@ impl Storm {
         self.stop_region(cell);
         self.run_for(1_000);
         let copied = self.counter_in(self.regions.roles[1]);
-        self.regions.record.excuse(true);
+        self.regions.record.excuse(meanwhile == Meanwhile::Nothing);
         self.indexes_of(cell).zip(disks).for_each(|(replica, disk)| self.replicas[replica].disk = disk);
         self.heal();
         copied

@@ -45,6 +45,8 @@ struct Told {
     losses: u64,
     /// A cell that was rolled back cannot know what it had promised.
     is_excused: bool,
+    /// The same for its locks, unless a switch had ended them.
+    has_forgotten_locks: bool,
     is_in_disaster: bool,
     /// How often each lock was acquired.
     tenures: BTreeMap<&'static str, u64>,
@@ -77,8 +79,14 @@ impl Record {
         told.highest.insert(Number::Counter, counter);
     }
 
-    pub(super) fn excuse(&self, is_excused: bool) {
-        self.0.lock().is_excused = is_excused;
+    pub(super) fn excuse(&self, has_forgotten_locks: bool) {
+        let mut told = self.0.lock();
+        (told.is_excused, told.has_forgotten_locks) = (true, has_forgotten_locks);
+    }
+
+    pub(super) fn end_excuse(&self) {
+        let mut told = self.0.lock();
+        (told.is_excused, told.has_forgotten_locks) = (false, false);
     }
 
     pub(super) fn set_disaster(&self, is_in_disaster: bool) {
@@ -89,18 +97,16 @@ impl Record {
         self.0.lock().is_in_disaster
     }
 
-    /// Returns the number of the new tenure. One that a rolled-back cell may have granted does not end the earlier one.
+    /// Returns the number of the new tenure.
     pub(super) fn acquire(&self, lock: &'static str) -> u64 {
         self.note(Activity::Holding(lock));
-        let mut told = self.0.lock();
-        let step = u64::from(!told.is_excused);
-        *told.tenures.entry(lock).and_modify(|tenure| *tenure += step).or_default()
+        *self.0.lock().tenures.entry(lock).and_modify(|tenure| *tenure += 1).or_default()
     }
 
     /// Whether a client may still trust this tenure.
     pub(super) fn is_latest(&self, lock: &'static str, tenure: u64) -> bool {
         let told = self.0.lock();
-        told.is_excused || told.tenures[lock] == tenure
+        told.has_forgotten_locks || told.tenures[lock] == tenure
     }
 
     pub(super) fn note(&self, activity: Activity) {
