@@ -351,6 +351,13 @@ pub fn checks_path(service: &str) -> String {
     format!("{ROOT}/.checks/{service}")
 }
 
+/// The lock that a checker holds while the health of a service is true. That of [`checks_path`] does not say so, because a
+/// checker of release 39d52ebc keeps it while it checks the wrong port, or cannot store its results.
+#[must_use]
+pub fn vouching_path(service: &str) -> String {
+    format!("{ROOT}/.checks/.{service}")
+}
+
 /// Whether this is a valid instance ID.
 #[must_use]
 pub fn is_id(id: &str) -> bool {

@@ -96,7 +96,7 @@ async fn is_unchecked(registry: &Registry, service: &str) -> bool {
     let is_unchecked = registry.has_checker(service).await == Ok(false);
     if is_unchecked {
         eprintln!(
-            "warning: nobody runs the checks of {service} or can store their results, so its health may be wrong; run `bramah service check --all`, or see its log"
+            "warning: nobody runs the checks of {service} or can store their results, so its health may be wrong; run `bramah service check --all` of this release, stop older ones, or see its log"
         );
     }
     is_unchecked

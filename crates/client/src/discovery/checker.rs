@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bramah_wire::registry::{
     CHECK_HOST, CHECK_PORT, CHECK_TLS, Check, Health, Instance, checks_path, instance_path, is_id,
+    vouching_path,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -23,6 +24,7 @@ use super::snapshot::Snapshot;
 use super::watching::ServiceWatch;
 use crate::api::client::Client;
 use crate::api::files::DirectoryEntry;
+use crate::api::lock::Lock;
 use crate::error::Error;
 
 /// How many checks a process runs at the same time.
@@ -152,33 +154,35 @@ pub(super) async fn check_all(client: &Client, service: &Arc<str>) -> Result<(),
 /// The instances whose health the cell refuses to store.
 type Unstored = watch::Sender<BTreeSet<Arc<str>>>;
 
-/// Returns when the lock is to be taken again. It tells readers that the health is true, so it is given up while some
-/// instance is hidden, or its health cannot be stored. The checks go on without the lock then, and if there is no room for it.
+/// Returns when the locks are to be taken again. They tell readers that the health is true, so they are given up while some
+/// instance is hidden, or its health cannot be stored. The checks go on without them then, and if there is no room for them.
 async fn check_under_lock(client: &Client, service: &Arc<str>) -> Result<(), Error> {
-    let lock = match client.lock(checks_path(service)).parents().await {
-        Err(error @ Error::QuotaExceeded { .. }) => Err(error),
-        lock => Ok(lock?),
+    let turn = lock_if_room(client, checks_path(service)).await?;
+    let locks = match turn {
+        Ok(turn) => lock_if_room(client, vouching_path(service)).await?.map(|vouching| (vouching, turn)),
+        Err(error) => Err(error),
     };
     let watch = ServiceWatch::begin(client.clone(), Scope::Service(service.clone()), None).await?;
     let follower = Follower::begin(watch).await?;
     let (unstored, mut changes) = watch::channel(BTreeSet::new());
     let vouch = async {
-        let lock = match lock {
-            Ok(lock) => lock,
+        let (vouching, turn) = match locks {
+            Ok(locks) => locks,
             Err(error) => {
                 warn!(%service, %error, "the service is checked, but counts as unchecked");
-                return until_room_for_lock(client, service).await;
+                return until_room_for_locks(client, service).await;
             }
         };
         info!(%service, "checking the service");
         tokio::select! {
-            reason = lock.lost() => return info!(%service, ?reason, "another client may now check the service"),
+            reason = turn.lost() => return info!(%service, ?reason, "another client may now check the service"),
+            _ = vouching.lost() => return,
             _ = changes.wait_for(|ids| !ids.is_empty()) => {}
             () = until_hidden(client, service, true) => {
                 warn!(%service, "this client may not read all instances, so the service counts as unchecked");
             }
         }
-        drop(lock);
+        drop((vouching, turn));
         until_hidden(client, service, false).await;
         let _ = changes.wait_for(BTreeSet::is_empty).await;
     };
@@ -188,10 +192,18 @@ async fn check_under_lock(client: &Client, service: &Arc<str>) -> Result<(), Err
     }
 }
 
-async fn until_room_for_lock(client: &Client, service: &str) {
-    let attempt = || client.lock(checks_path(service)).parents().within(PAUSE);
-    while let Err(Error::QuotaExceeded { .. }) = attempt().await {
-        tokio::time::sleep(REVIEW_EVERY).await;
+async fn lock_if_room(client: &Client, path: String) -> Result<Result<Lock, Error>, Error> {
+    match client.lock(path).parents().await {
+        Err(error @ Error::QuotaExceeded { .. }) => Ok(Err(error)),
+        lock => lock.map(Ok),
+    }
+}
+
+async fn until_room_for_locks(client: &Client, service: &str) {
+    for path in [checks_path(service), vouching_path(service)] {
+        while let Err(Error::QuotaExceeded { .. }) = client.open(&*path).write().create().parents().await {
+            tokio::time::sleep(REVIEW_EVERY).await;
+        }
     }
 }
 

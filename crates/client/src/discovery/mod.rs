@@ -72,7 +72,7 @@ pub use registration::{Registration, RegistrationState};
 pub use snapshot::{Change, Instances, InvalidFiles, Snapshot, Update};
 pub use watching::{Reads, ServiceWatch};
 
-use bramah_wire::registry::{checks_path, drained_path};
+use bramah_wire::registry::{drained_path, vouching_path};
 
 use self::scan::Scope;
 use crate::api::client::Client;
@@ -292,12 +292,12 @@ impl Registry {
         self.client.runtime().run(checker::check_services(&self.client)).await
     }
 
-    /// Whether some client runs the checks of a service's permanent instances now.
+    /// Whether some client runs the checks of a service's permanent instances now, and stores their results.
     ///
     /// # Errors
     /// The errors of [`Client::lock_page`].
     pub async fn has_checker(&self, service: &str) -> Result<bool, Error> {
-        match self.client.lock_page().below(checks_path(&valid_service(service)?)).limit(1).await {
+        match self.client.lock_page().below(vouching_path(&valid_service(service)?)).limit(1).await {
             Ok(page) => Ok(page.locks.iter().any(|lock| !lock.holders.is_empty())),
             Err(Error::NotFound { .. }) => Ok(false),
             Err(error) => Err(error),

@@ -159,7 +159,7 @@ pub(super) fn readable<'a>(
 fn is_unchecked(state: &State, service: &str, all: &[Registered]) -> bool {
     let is_locked = |path: Path| state.lock(&path).is_some_and(|lock| lock.holders().next().is_some());
     all.iter().any(|one| !one.ephemeral && one.instance.check.is_some())
-        && !Path::parse(&registry::checks_path(service)).is_ok_and(is_locked)
+        && !Path::parse(&registry::vouching_path(service)).is_ok_and(is_locked)
 }
 
 fn service(state: &State, name: String, all: &[Registered]) -> Service {

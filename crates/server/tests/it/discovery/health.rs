@@ -255,6 +255,27 @@ async fn a_service_is_checked_although_its_lock_has_no_room() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_checker_of_the_last_release_does_not_count() {
+    let cell = cell().await;
+    let (client, registry) = (&cell.clients[0], cell.clients[0].registry());
+    in_time(async {
+        let (port, _socket) = closed_port();
+        put(client, "a", &Instance { check: Some(http()), ..here(port) }).await;
+        let of_old_checker = client.lock("/services/.checks/web").parents().await.unwrap();
+        let checker = cell.clients[1].registry();
+        let checking = tokio::spawn(async move { checker.check_all("web").await });
+        of_old_checker.wanted().await.unwrap();
+        assert_eq!(registry.has_checker("web").await, Ok(false));
+        of_old_checker.release().await.unwrap();
+        while registry.has_checker("web").await != Ok(true) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        checking.abort();
+    })
+    .await;
+}
+
 /// Guarantee R-3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_checker_that_may_not_read_an_instance_gives_way() {
