@@ -207,7 +207,7 @@ impl Storm {
         self.stop_region(cell);
         self.run_for(1_000);
         let copied = self.counter_in(self.regions.roles[1]);
-        self.regions.record.excuse(meanwhile == Meanwhile::Nothing);
+        self.regions.record.excuse(meanwhile != Meanwhile::Nothing);
         self.indexes_of(cell).zip(disks).for_each(|(replica, disk)| self.replicas[replica].disk = disk);
         self.heal();
         copied

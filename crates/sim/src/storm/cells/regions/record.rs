@@ -45,8 +45,8 @@ struct Told {
     losses: u64,
     /// A cell that was rolled back cannot know what it had promised.
     is_excused: bool,
-    /// The same for its locks, unless a switch had ended them.
-    has_forgotten_locks: bool,
+    /// The mirrored data had been switched away then, so the excuse does not cover its lock.
+    has_switched: bool,
     is_in_disaster: bool,
     /// How often each lock was acquired.
     tenures: BTreeMap<&'static str, u64>,
@@ -79,14 +79,13 @@ impl Record {
         told.highest.insert(Number::Counter, counter);
     }
 
-    pub(super) fn excuse(&self, has_forgotten_locks: bool) {
+    pub(super) fn excuse(&self, has_switched: bool) {
         let mut told = self.0.lock();
-        (told.is_excused, told.has_forgotten_locks) = (true, has_forgotten_locks);
+        (told.is_excused, told.has_switched) = (true, has_switched);
     }
 
     pub(super) fn end_excuse(&self) {
-        let mut told = self.0.lock();
-        (told.is_excused, told.has_forgotten_locks) = (false, false);
+        self.0.lock().is_excused = false;
     }
 
     pub(super) fn set_disaster(&self, is_in_disaster: bool) {
@@ -104,9 +103,9 @@ impl Record {
     }
 
     /// Whether a client may still trust this tenure.
-    pub(super) fn is_latest(&self, lock: &'static str, tenure: u64) -> bool {
+    pub(super) fn is_latest(&self, lock: &'static str, tenure: u64, is_mirrored: bool) -> bool {
         let told = self.0.lock();
-        told.has_forgotten_locks || told.tenures[lock] == tenure
+        (told.is_excused && !(is_mirrored && told.has_switched)) || told.tenures[lock] == tenure
     }
 
     pub(super) fn note(&self, activity: Activity) {
