@@ -132,8 +132,8 @@ pub(crate) struct Surroundings<'a> {
     /// A new history grants no locks yet.
     pub(crate) delays_locks: bool,
     pub(crate) claims: &'a Claims,
-    /// All replicas have just restarted.
-    pub(crate) has_restarted: bool,
+    /// The same, if all replicas have just restarted and some locks wait for another cell.
+    pub(crate) awaited: Option<&'a Claims>,
     pub(crate) now_ms: u64,
     /// The revision of a keyspace that was not written to in this history.
     pub(crate) first_revision: i64,
@@ -153,21 +153,6 @@ fn has_step(operation: &Operation, is_wanted: impl Fn(&Step) -> bool) -> bool {
 
 fn writes(step: &Step) -> bool {
     matches!(step, Step::Put(_) | Step::Delete(_))
-}
-
-/// etcd's locks and elections have no call of their own in most clients. A contender puts a key that is named after its lease.
-fn joins_lock(step: &Step) -> bool {
-    matches!(step, Step::Put(Put { key, lease: Some(lease @ 1..), .. }) if key.ends_with(format!("/{lease:x}").as_bytes()))
-}
-
-impl Surroundings<'_> {
-    /// Whether a step asks for a lock that another cell may grant too. In disputed data, any key with a lease may be a lock.
-    fn contests(&self, step: &Step) -> bool {
-        let Step::Put(Put { key, lease: Some(1..), .. }) = step else { return false };
-        self.claims.disputes_key(key)
-            || ((self.delays_locks || (self.has_restarted && self.claims.awaits_key(key)))
-                && joins_lock(step))
-    }
 }
 
 impl Keyspace {
@@ -231,6 +216,9 @@ impl Keyspace {
         {
             self.store.revision = next;
         }
+        if matches!(operation, Operation::Upkeep { ends_leases: true, .. }) {
+            self.prolong_awaited_locks(around.awaited, around.now_ms);
+        }
         let result = permitted.and_then(|()| self.perform(operation, around.now_ms, &mut context));
         *around.work_left = context.work_left;
         let ttl = match &result {
@@ -258,7 +246,12 @@ impl Keyspace {
             _ if self.changes_mirror(operation, around) => Err(Error::PermissionDenied),
             // The released errors have no better way to say "not now".
             _ if around.is_fenced && has_step(operation, writes) => Err(Error::TooManyRequests),
-            _ if has_step(operation, |step| around.contests(step)) => Err(Error::TooManyRequests),
+            _ if has_step(operation, |step| self.gives_contested_lock(step, around)) => {
+                Err(Error::TooManyRequests)
+            }
+            Operation::Revoke(id) if self.keeps_waiter_back(*id, around.awaited) => {
+                Err(Error::TooManyRequests)
+            }
             Operation::Import(..) => caller()?.permit_administration(),
             _ if self.is_importing() => Err(Error::Importing),
             Operation::Auth(_) | Operation::Alarm(..) => caller()?.permit_administration(),
@@ -271,10 +264,6 @@ impl Keyspace {
             Operation::Grant { .. } => caller().map(drop),
             Operation::Revoke(id) => caller()?.permit_using_lease(*id),
         }
-    }
-
-    fn has_disputed_keys(&self, lease: i64, claims: &Claims) -> bool {
-        !claims.disputed.is_empty() && self.store.keys_of_lease(lease).any(|key| claims.disputes_key(key))
     }
 
     fn changes_mirror(&self, operation: &Operation, around: &Surroundings<'_>) -> bool {

@@ -17,6 +17,7 @@ mod txn;
 mod records;
 mod mirrored;
 mod call;
+mod contested;
 mod effort;
 #[cfg(test)]
 mod tests;

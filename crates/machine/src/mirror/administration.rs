@@ -415,7 +415,7 @@ fn paused(mirror: Mirror, pause: Pause) -> Mirror {
             "it is paused, because this cell was restored; continue with `bramah mirror resume`".to_owned()
         }
         Pause::Rejoin => format!(
-            "the cell {} has taken it over, and this cell had forgotten that; see `bramah mirror diff`, and then discard the \
+            "the cell {} has taken it over while this cell was lost or went back; see `bramah mirror diff`, and then discard the \
              data here with `bramah mirror resume`, or keep it with `bramah mirror promote`",
             mirror.cell
         ),

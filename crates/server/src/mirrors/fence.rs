@@ -100,7 +100,7 @@ impl Mirrors {
             .await
             .map_err(|error| propose_failure(&error))?;
         outcome.map_err(|refusal| refused(&refusal))?;
-        tracing::info!("this restored cell accepts changes now");
+        tracing::info!("this cell accepts changes now, and no longer waits for other cells");
         Ok(())
     }
 }

@@ -54,7 +54,7 @@ pub(crate) fn warnings(state: &State) -> BTreeSet<String> {
         )
     });
     let awaited = state.awaited_holders().into_iter().filter(|_| !state.is_fenced()).map(|cell| {
-        format!("all replicas have restarted, and the locks in data that the cell {cell} mirrors wait to hear from it")
+        format!("all replicas have restarted, and the locks in data that the cell {cell} mirrors wait to hear from it: if it is gone, run `bramah cell resume --force`")
     });
     state
         .mirrors()

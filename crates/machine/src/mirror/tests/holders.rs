@@ -317,3 +317,24 @@ fn a_promotion_from_before_the_restore_counts_although_its_news_comes_late() {
         assert_eq!(pair.east.run(write("/s/a", "2")).is_err(), is_given_up);
     }
 }
+
+#[test]
+fn a_lock_of_etcd_does_not_pass_to_its_waiter_before_the_declaration() {
+    let mut pair = pair(keys("k"), keys("k"));
+    declare(&mut pair);
+    for (key, id) in [("k/a", 0xa), ("k/b", 0xb), ("k2/c", 0xc)] {
+        call(&mut pair.east, Operation::Grant { id, ttl: if id == 0xa { 2 } else { 60 } }).unwrap();
+        call(&mut pair.east, put(key, id)).unwrap();
+    }
+    restart(&mut pair.east);
+    for release in [delete_keys("k/a", ""), Operation::Revoke(0xa)] {
+        assert_eq!(call(&mut pair.east, release), Err(keyspace::Error::TooManyRequests));
+    }
+    call(&mut pair.east, Operation::Revoke(0xc)).expect("nobody waits for this one");
+    for is_heard in [false, true] {
+        assert!(!is_heard || declare(&mut pair));
+        pair.east.moment.time_ms += 3_000;
+        call(&mut pair.east, Operation::Upkeep { ends_leases: true, compacts_to: None }).unwrap();
+        assert_eq!(pair.east.state.keyspace().store().get(b"k/a").is_none(), is_heard);
+    }
+}
