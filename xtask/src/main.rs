@@ -6,6 +6,7 @@
 mod workspace;
 mod processes;
 mod ports;
+mod relay;
 mod http;
 mod go_programs;
 mod features;
@@ -59,7 +60,8 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --released PATH  an existing `bramah` of the last release to upgrade from, instead of building one
   dependent            check a new crate that gets the last commit from a git URL, without our lock file
   bench --peer etcd    run Bramah and etcd alternately on this machine, and compare them
-                         --suite NAME files (the default), locks, http, go for the Go clients, or etcd for its protocol at both
+                         --suite NAME files (the default), locks, http, go for the Go clients, etcd for its protocol at both,
+                                      or lan for round trips of 1 ms and syncs of 2 ms
                          --quick      only write_1, write_256, read_256 and counter_64, in less than five minutes
                          --only KEY   one measurement, named as in the table; may be repeated
                          --seconds S  duration of each measurement (10; with --quick 5)

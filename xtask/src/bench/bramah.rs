@@ -100,7 +100,7 @@ impl System for Bramah {
             .args(["--replica", &(replica + 1).to_string()])
             .arg("--data")
             .arg(layout.data(replica))
-            .args(["--clients-listen", &me.clients, "--peers-listen", &me.peers])
+            .args(["--clients-listen", &me.clients_listen, "--peers-listen", &me.peers_listen])
             .args(["--members", &members.join(",")])
             .args(["--log-level", "warn,openraft=error,bramah_cell=info"])
             // The replicas end even if this process is killed with SIGKILL.

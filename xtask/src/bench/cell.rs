@@ -9,9 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
+use super::lan;
 use super::usage::Usage;
 use crate::ports::free_address;
 use crate::processes::{Output, Process};
+use crate::relay::Relay;
 
 pub(crate) const REPLICAS: usize = 3;
 
@@ -44,8 +46,19 @@ pub(crate) struct Layout {
 
 #[derive(Debug)]
 pub(super) struct Member {
+    /// Where others reach it.
     pub(super) clients: String,
     pub(super) peers: String,
+    pub(super) clients_listen: String,
+    pub(super) peers_listen: String,
+}
+
+impl Member {
+    /// A member that is reached directly.
+    pub(super) fn at(clients: String) -> Result<Self> {
+        let peers = free_address()?;
+        Ok(Member { clients_listen: clients.clone(), peers_listen: peers.clone(), clients, peers })
+    }
 }
 
 impl Layout {
@@ -73,15 +86,26 @@ pub(crate) struct Cell<'a> {
     system: &'a dyn System,
     layout: Layout,
     processes: Vec<Option<Process>>,
+    /// Only on a [simulated network](lan).
+    relay: Option<Relay>,
 }
 
 impl<'a> Cell<'a> {
     /// Starts a new cell in `folder`, which must not exist, and waits until it is ready.
     pub(crate) fn start(system: &'a dyn System, folder: &Path) -> Result<Self> {
+        Self::start_behind(None, system, folder)
+    }
+
+    /// The same with [slower round trips and syncs](lan).
+    pub(super) fn start_on_lan(system: &'a dyn System, folder: &Path) -> Result<Self> {
+        Self::start_behind(Some(lan::relay()?), system, folder)
+    }
+
+    fn start_behind(mut relay: Option<Relay>, system: &'a dyn System, folder: &Path) -> Result<Self> {
         fs::create_dir_all(folder.parent().unwrap_or(folder))?;
         fs::create_dir(folder).with_context(|| format!("cannot create {}", folder.display()))?;
-        let layout = Layout { folder: folder.to_path_buf(), members: free_members()? };
-        let mut cell = Cell { system, layout, processes: Vec::new() };
+        let layout = Layout { folder: folder.to_path_buf(), members: free_members(relay.as_mut())? };
+        let mut cell = Cell { system, layout, processes: Vec::new(), relay };
         for replica in 0..REPLICAS {
             let process = cell.launch(replica)?;
             cell.processes.push(Some(process));
@@ -91,7 +115,9 @@ impl<'a> Cell<'a> {
     }
 
     fn launch(&self, replica: usize) -> Result<Process> {
-        Process::start(self.system.server(&self.layout, replica), &self.layout.log(replica), Output::Log)
+        let server = self.system.server(&self.layout, replica);
+        let server = if self.relay.is_some() { lan::with_slow_syncs(&server) } else { server };
+        Process::start(server, &self.layout.log(replica), Output::Log)
     }
 
     pub(super) fn name(&self) -> &'static str {
@@ -228,8 +254,16 @@ fn last_lines(file: &Path, count: usize) -> String {
     format!("\n{}:\n  {last}", file.file_name().unwrap_or_default().to_string_lossy())
 }
 
-fn free_members() -> Result<Vec<Member>> {
-    (0..REPLICAS).map(|_| Ok(Member { clients: free_address()?, peers: free_address()? })).collect()
+fn free_members(mut relay: Option<&mut Relay>) -> Result<Vec<Member>> {
+    let member = |_| {
+        let mut member = Member::at(free_address()?)?;
+        if let Some(relay) = &mut relay {
+            member.clients = relay.forward_to(&member.clients_listen)?;
+            member.peers = relay.forward_to(&member.peers_listen)?;
+        }
+        Ok(member)
+    };
+    (0..REPLICAS).map(member).collect()
 }
 
 #[cfg(test)]

@@ -106,9 +106,9 @@ impl System for Etcd {
             .arg(format!("m{}", replica + 1))
             .arg("--data-dir")
             .arg(layout.data(replica))
-            .args(["--listen-client-urls", &format!("http://{}", me.clients)])
+            .args(["--listen-client-urls", &format!("http://{}", me.clients_listen)])
             .args(["--advertise-client-urls", &format!("http://{}", me.clients)])
-            .args(["--listen-peer-urls", &format!("http://{}", me.peers)])
+            .args(["--listen-peer-urls", &format!("http://{}", me.peers_listen)])
             .args(["--initial-advertise-peer-urls", &format!("http://{}", me.peers)])
             .args(["--initial-cluster", &cluster.join(",")])
             .args(["--initial-cluster-state", "new", "--log-level", "error"]);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::cell::Cell;
+use super::cell::{Cell, REPLICAS};
 use crate::processes;
 
 /// Additional time for a run, because 10,000 files are written before the first one.
@@ -25,12 +25,21 @@ pub(super) struct Load {
     pub(super) clients: u32,
     /// How many files are used.
     pub(super) keys: &'static str,
-    /// Whether the callers are `spread` over the replicas, or all use the `leader`.
-    pub(super) route: &'static str,
+    pub(super) route: Route,
+    /// Whether Bramah gets etcd's protocol instead of its own.
+    pub(super) as_etcd: bool,
     /// The suite that contains it.
     pub(super) suite: Suite,
     /// Whether `--quick` includes it.
     pub(super) quick: bool,
+}
+
+/// Which replicas the callers use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Route {
+    Spread,
+    Leader,
+    Follower,
 }
 
 /// A group of loads that run together.
@@ -46,10 +55,21 @@ pub(super) enum Suite {
     Etcd,
     /// Each system's own Go client.
     Go,
+    /// Usual operations with the round trips and syncs of [a real network](super::lan).
+    Lan,
 }
 
 const fn load(key: &'static str, workload: &'static str, clients: u32, quick: bool) -> Load {
-    Load { key, workload, clients, keys: KEYS, route: "spread", suite: Suite::Files, quick }
+    Load {
+        key,
+        workload,
+        clients,
+        keys: KEYS,
+        route: Route::Spread,
+        as_etcd: false,
+        suite: Suite::Files,
+        quick,
+    }
 }
 
 const fn lock_load(key: &'static str, workload: &'static str, clients: u32) -> Load {
@@ -57,7 +77,13 @@ const fn lock_load(key: &'static str, workload: &'static str, clients: u32) -> L
 }
 
 const fn etcd_load(key: &'static str, workload: &'static str, clients: u32) -> Load {
-    Load { suite: Suite::Etcd, ..load(key, workload, clients, true) }
+    Load { suite: Suite::Etcd, as_etcd: true, ..load(key, workload, clients, true) }
+}
+
+/// A lone caller uses a follower, as two of three do.
+const fn lan_load(key: &'static str, workload: &'static str, clients: u32) -> Load {
+    let route = if clients == 1 { Route::Follower } else { Route::Spread };
+    Load { suite: Suite::Lan, route, keys: "1000", ..load(key, workload, clients, true) }
 }
 
 pub(super) const ETCD_PUT: &str = "etcd_put";
@@ -87,7 +113,7 @@ pub(super) const LOADS: &[Load] = &[
     Load { key: "http_write", suite: Suite::Http, ..WRITE_256 },
     Load { key: "http_read", suite: Suite::Http, ..READ_256 },
     etcd_load(ETCD_PUT, "write", 256),
-    Load { route: "leader", ..etcd_load("etcd_leader", "write", 256) },
+    Load { route: Route::Leader, ..etcd_load("etcd_leader", "write", 256) },
     etcd_load("etcd_range", "read", 256),
     etcd_load("etcd_front", "serializable-read", 256),
     etcd_load("etcd_txn", "update", 256),
@@ -96,6 +122,19 @@ pub(super) const LOADS: &[Load] = &[
     Load { key: "go_write", suite: Suite::Go, ..WRITE_256 },
     Load { key: "go_read", suite: Suite::Go, ..READ_256 },
     Load { keys: "1000", suite: Suite::Go, ..load("go_cached", "cached-read", 1, true) },
+    lan_load("lan_write", "write", 1),
+    lan_load("lan_read", "read", 1),
+    lan_load("lan_counter", "increment", 1),
+    lan_load("lan_lock", "lock-own", 1),
+    Load { route: Route::Leader, ..lan_load("lan_leader_write", "write", 1) },
+    Load { route: Route::Leader, ..lan_load("lan_leader_read", "read", 1) },
+    Load { as_etcd: true, ..lan_load("lan_put", "write", 1) },
+    Load { as_etcd: true, ..lan_load("lan_range", "read", 1) },
+    Load { as_etcd: true, ..lan_load("lan_txn", "update", 1) },
+    lan_load("lan_write_64", "write", 64),
+    lan_load("lan_read_64", "read", 64),
+    lan_load("lan_lock_one_16", "lock-one", 16),
+    lan_load("lan_watch_100", "watch", 100),
 ];
 
 /// The results of a run.
@@ -163,11 +202,16 @@ pub(super) fn run(
     times: Times,
 ) -> Result<Value> {
     let mut command = Command::new(generator);
-    let protocol = if load.suite == Suite::Etcd { "etcd" } else { cell.name() };
+    let protocol = if load.as_etcd { "etcd" } else { cell.name() };
+    let (addresses, route) = match load.route {
+        Route::Spread => (cell.addresses(), "spread"),
+        Route::Leader => (cell.addresses(), "leader"),
+        Route::Follower => (cell.client_address((cell.leader()? + 1) % REPLICAS).to_owned(), "spread"),
+    };
     command
         .args(["bench", "--json", "--protocol", protocol, "--workload", load.workload])
-        .args(["--addresses", &cell.addresses(), "--server-pids", &cell.pids()])
-        .args(["--clients", &load.clients.to_string(), "--route", load.route])
+        .args(["--addresses", &addresses, "--server-pids", &cell.pids()])
+        .args(["--clients", &load.clients.to_string(), "--route", route])
         .args(["--seconds", &times.seconds.to_string(), "--warmup", &times.warmup.to_string()])
         .args(["--keys", load.keys, "--value-bytes", VALUE_BYTES, "--counters", "1"])
         .args(rate.map(|rate| format!("--rate={rate:.0}")))

@@ -2,12 +2,13 @@
 //! the same load.
 
 mod usage;
+mod debian;
+mod lan;
 pub(crate) mod cell;
 mod load;
 mod failover;
 mod picture;
 mod report;
-mod debian;
 pub(crate) mod bramah;
 mod etcd;
 mod proxy;
@@ -180,9 +181,11 @@ impl Plan {
         results: &mut Results,
     ) -> Result<()> {
         let title = format!("turn {turn} of {}, {name}", self.turns);
-        if !self.loads.is_empty() {
-            let cell = Cell::start(system, &scratch.folder.join(format!("{name}-{turn}")))?;
-            for load in &self.loads {
+        let is_on_lan = |load: &Load| load.suite == Suite::Lan;
+        for loads in self.loads.chunk_by(|one, next| is_on_lan(one) == is_on_lan(next)) {
+            let start = if is_on_lan(&loads[0]) { Cell::start_on_lan } else { Cell::start };
+            let cell = start(system, &scratch.folder.join(format!("{name}-{turn}")))?;
+            for load in loads {
                 thread::sleep(PAUSE);
                 let measured = match load.suite {
                     Suite::Go => go_client::measure(&cell, *load, self.times)?,
@@ -216,9 +219,10 @@ fn read_suite(name: &str) -> Result<Suite> {
         "http" => Ok(Suite::Http),
         "go" => Ok(Suite::Go),
         "etcd" => Ok(Suite::Etcd),
+        "lan" => Ok(Suite::Lan),
         _ => {
             bail!(
-                "{name:?} is not a suite; use files, locks, http, go, etcd, kubernetes, cache, cells or sessions"
+                "{name:?} is not a suite; use files, locks, http, go, etcd, lan, kubernetes, cache, cells or sessions"
             )
         }
     }

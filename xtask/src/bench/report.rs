@@ -79,7 +79,7 @@ impl Results {
 
     pub(super) fn table(&self) -> String {
         let mut lines = vec![format!(
-            "{:<13} {:>22} {:>7}   {:>17} {:>17}   {:>15} {:>15}   {:>15} {:>15}",
+            "{:<16} {:>22} {:>7}   {:>17} {:>17}   {:>15} {:>15}   {:>15} {:>15}",
             "",
             "operations/s",
             "ratio",
@@ -91,7 +91,7 @@ impl Results {
             "wake-ups/op"
         )];
         lines.push(format!(
-            "{:<13} {:>11} {:>10} {:>7}   {:>8} {:>8} {:>8} {:>8}   {:>7} {:>7} {:>7} {:>7}   {:>7} {:>7} {:>7} {:>7}",
+            "{:<16} {:>11} {:>10} {:>7}   {:>8} {:>8} {:>8} {:>8}   {:>7} {:>7} {:>7} {:>7}   {:>7} {:>7} {:>7} {:>7}",
             "", PEER, OURS, "", PEER, OURS, PEER, OURS, PEER, OURS, PEER, OURS, PEER, OURS, PEER, OURS
         ));
         lines.extend(LOADS.iter().filter_map(|load| self.row(load.key)));
@@ -105,7 +105,7 @@ impl Results {
     fn outage_row(&self, failure: Failure) -> Option<String> {
         let theirs = self.outage_ms(PEER, failure)?;
         let ours = self.outage_ms(OURS, failure)?;
-        Some(format!("{:<13} {theirs:>8.0} ms {ours:>7.0} ms {:>7.2}", failure.key(), theirs / ours))
+        Some(format!("{:<16} {theirs:>8.0} ms {ours:>7.0} ms {:>7.2}", failure.key(), theirs / ours))
     }
 
     fn row(&self, key: &'static str) -> Option<String> {
@@ -124,7 +124,7 @@ impl Results {
         let server = each(|measured| measured.server_cpu_us, 1)?;
         let (busiest, wake_ups) = (each(Measured::busiest_thread_us, 1)?, each(Measured::wake_ups, 2)?);
         Some(format!(
-            "{key:<13} {:>11.0} {:>10.0} {ratio:>7.2}   {:>8.2} {:>8.2} {:>8.2} {:>8.2}   {server} {:>7.1} {:>7.1}   {busiest} {wake_ups}",
+            "{key:<16} {:>11.0} {:>10.0} {ratio:>7.2}   {:>8.2} {:>8.2} {:>8.2} {:>8.2}   {server} {:>7.1} {:>7.1}   {busiest} {wake_ups}",
             rate.0, rate.1, p50.0, p50.1, p99.0, p99.1, client.0, client.1
         ))
     }

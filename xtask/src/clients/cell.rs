@@ -8,10 +8,10 @@ use anyhow::{Context, Result, anyhow, bail};
 use serde_json::{Value, json};
 
 use crate::http;
+use crate::relay::Relay;
 use crate::suite::programs::within;
 use crate::suite::setting::Setting;
 use crate::test_cell::certificates::{self, CA, FIRST, MEMBER, USER};
-use crate::test_cell::relay::Relay;
 use crate::test_cell::{Plan, TestCell};
 
 /// How long to wait for something that must happen, in seconds. A stalled cell may extend a lease to a minute.

@@ -1,6 +1,5 @@
 //! Starts a cell of real processes in a [`Condition`], and confirms that the condition holds.
 
-pub(crate) mod relay;
 pub(crate) mod certificates;
 
 use std::fs;
@@ -12,9 +11,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use self::certificates::{CA, MEMBER, PRINCIPAL, USER};
-use self::relay::Relay;
 use crate::ports::free_address;
 use crate::processes::{Output, Process, lock};
+use crate::relay::Relay;
 use crate::suite::condition::Condition;
 use crate::suite::programs::{isolated, within};
 use crate::suite::setting::Setting;

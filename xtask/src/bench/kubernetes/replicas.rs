@@ -15,7 +15,6 @@ use crate::bench::cell::{Layout, Member, System};
 use crate::bench::report::PEER;
 use crate::bench::usage::Usage;
 use crate::http;
-use crate::ports::free_address;
 use crate::processes::{self, Output, Process, lock};
 
 /// etcd's default of 2 GiB is too small, and it has no way to turn the quota off.
@@ -70,10 +69,7 @@ impl<'a> Replicas<'a> {
         data: &Path,
         logs: &Path,
     ) -> Result<Self> {
-        let members = run
-            .endpoints
-            .iter()
-            .map(|endpoint| Ok(Member { clients: endpoint.address.clone(), peers: free_address()? }));
+        let members = run.endpoints.iter().map(|endpoint| Member::at(endpoint.address.clone()));
         let layout = Layout { folder: data.to_owned(), members: members.collect::<Result<_>>()? };
         let all = run.endpoints.iter().map(|_| Mutex::default()).collect();
         Ok(Replicas { run, system, layout, logs: logs.to_owned(), all })
