@@ -4,6 +4,7 @@ mod places;
 mod liveness;
 mod http2;
 mod connection;
+mod cork;
 mod metering;
 mod services;
 mod protocols;

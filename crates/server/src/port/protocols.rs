@@ -9,6 +9,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 
+use super::cork::Cork;
 use super::http2::{CONNECTION_WINDOW, Inspected, Unread};
 use super::services::Services;
 use crate::front::connection::Connection;
@@ -70,7 +71,8 @@ impl Protocols {
     /// under way are answered.
     pub(super) async fn serve(self: Arc<Self>, stream: impl Stream, client: Connection) {
         let (front, unread) = (&self.services.etcd.front, Unread::new(&client.memory));
-        let stream = TokioIo::new(Inspected::new(stream, Arc::clone(&unread)));
+        let cork = Cork::new(stream);
+        let stream = TokioIo::new(Inspected::new(cork.clone(), Arc::clone(&unread)));
         let service = service_fn(|request| self.services.call(request, client.clone(), &unread));
         let mut connection = pin!(self.settings.serve_connection(stream, service));
         let expired = async {
@@ -79,7 +81,7 @@ impl Protocols {
                 Err(_) => std::future::pending().await,
             }
         };
-        let serving = async {
+        let serving = pin!(async {
             tokio::select! {
                 biased;
                 served = &mut connection => return served,
@@ -88,14 +90,14 @@ impl Protocols {
             }
             connection.as_mut().graceful_shutdown();
             connection.await
-        };
+        });
         let served = tokio::select! {
             biased;
             () = client.memory.evicted() => {
                 let address = client.remote;
                 return tracing::warn!(%address, "closed a connection to free memory for other clients");
             }
-            served = serving => served,
+            served = cork.drive(serving) => served.unwrap_or_else(|error| Err(error.into())),
         };
         if let Err(error) = served {
             tracing::debug!(%error, "a client connection failed");
