@@ -45,7 +45,7 @@ func TestHooksSeeCallsSessionsAndStreams(t *testing.T) {
 	Is(t, Err(client.Get(ctx, "/ls/local"+dir+"/f")), bramah.ErrNotFound)
 	await("get_contents " + dir + "/f true true true\n")
 	Must(client.Lock(ctx, dir))
-	await("acquire " + dir + " true true false\n")
+	await("open_node " + dir + " true true false\n")
 	client.Close()
 	await(bramah.SessionClosed)
 }

@@ -25,6 +25,7 @@ type Lock struct {
 type lockSettings struct {
 	shared, wait         bool
 	mustExist, ephemeral bool
+	whenOpening          bool // Whether a free lock is acquired by the call that opens it.
 	delay                time.Duration
 }
 
@@ -72,6 +73,7 @@ func (c *Client) TryLock(ctx context.Context, path string, options ...LockOption
 }
 
 func (c *Client) lock(ctx context.Context, path string, settings lockSettings) (*Lock, error) {
+	settings.whenOpening = true
 	handle, err := c.openForLocking(ctx, path, settings)
 	if err != nil {
 		return nil, err
@@ -107,6 +109,7 @@ func (c *Client) openForLocking(ctx context.Context, path string, settings lockS
 	open := func(create *pb.Creation) (*session.Handle, error) {
 		return c.open(ctx, settings.wait, &pb.OpenNode{
 			Path: path, Mode: &pb.Mode{Write: true}, Create: create, LockDelayMs: uint32(settings.delay.Milliseconds()),
+			TryAcquire: settings.whenOpening, Shared: settings.shared,
 		})
 	}
 	if settings.mustExist {

@@ -150,7 +150,16 @@ def test_missed_lock_changes_are_found(
     assert isinstance(orphaned.exception(PATIENCE), bramah.NodeDeleted)
 
 
+def asks_for_the_lock(call: Any, granting_call: str) -> bool:
+    """A cell before version 6 grants no lock with the opening."""
+    if call.name == "open_node" and granting_call == "acquire":
+        call.operation.open_node.try_acquire = False
+    return bool(call.name == granting_call)
+
+
+@pytest.mark.parametrize("granting_call", ["open_node", "acquire"])
 def test_a_stored_grant_is_not_trusted(
+    granting_call: str,
     client: Client,
     remote: Client,
     relay: Relay,
@@ -162,7 +171,7 @@ def test_a_stored_grant_is_not_trusted(
     submit = session.submit
 
     def lose_the_grant(call: Any) -> None:
-        if call.name == "acquire":
+        if asks_for_the_lock(call, granting_call):
             relay.lose_replies_after(call.operation.SerializeToString())
             monkeypatch.setattr(session, "submit", submit)
         submit(call)
@@ -170,9 +179,13 @@ def test_a_stored_grant_is_not_trusted(
     monkeypatch.setattr(session, "submit", lose_the_grant)
     attempt = pool.submit(remote.lock, path)
     eventually(lambda: client.exists(path) and client.stat(path).lock_generation)
+    deleted = client.stat(path).instance
     client.delete(path)
     relay.heal()
-    assert isinstance(attempt.exception(PATIENCE), bramah.NodeDeleted)
+    if granting_call == "acquire":
+        assert isinstance(attempt.exception(PATIENCE), bramah.NodeDeleted)
+    else:
+        assert attempt.result(PATIENCE).sequencer.instance == client.stat(path).instance != deleted
 
 
 def test_jeopardy_is_seen_at_once_and_may_pass(
@@ -294,11 +307,14 @@ def test_an_invalid_message_ends_the_session(client: Client, path: str) -> None:
     assert not lock.held
 
 
-def test_a_reconnection_does_not_make_a_free_lock_seem_held(client: Client, path: str) -> None:
+@pytest.mark.parametrize("granting_call", ["open_node", "acquire"])
+def test_a_reconnection_does_not_make_a_free_lock_seem_held(
+    granting_call: str, client: Client, path: str
+) -> None:
     session = client._inner._session
 
     def reconnect_first(call: Any) -> None:
-        if call.name == "acquire":
+        if asks_for_the_lock(call, granting_call):
             del session.submit
             session._drop_stream()
         type(session).submit(session, call)

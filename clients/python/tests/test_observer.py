@@ -48,7 +48,7 @@ def test_calls_and_sessions_are_reported(cell: Cell, path: str, monkeypatch: pyt
             ("release", path, None),
         ]
         assert all(call.duration > 0 and call.data is threading.current_thread() for call in recorder.calls)
-        assert [traces[name] for name in ("get_contents", "open_node", "acquire")] == ["", TRACE, TRACE]
+        assert [traces[name] for name in ("get_contents", "open_node")] == ["", TRACE]
         client._inner._runtime.post(lambda: client._inner._session._expire("a test ended it"))
         eventually(lambda: len(recorder.states[cell.name]) == 3)
     assert recorder.states[cell.name] == [SessionState.HEALTHY, SessionState.EXPIRED, SessionState.HEALTHY]

@@ -58,6 +58,7 @@ pub mod caching;
 mod conditions;
 mod batch;
 mod remedies;
+mod urgency;
 mod relocation;
 mod invariants;
 mod snapshot;

@@ -1082,6 +1082,7 @@ type OpenSession struct {
 	GiveUp        bool                   `protobuf:"varint,6,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"`
 	SeenRevision  uint64                 `protobuf:"varint,7,opt,name=seen_revision,json=seenRevision,proto3" json:"seen_revision,omitempty"`
 	SeenTimeline  uint64                 `protobuf:"fixed64,9,opt,name=seen_timeline,json=seenTimeline,proto3" json:"seen_timeline,omitempty"`
+	FirstTry      bool                   `protobuf:"varint,10,opt,name=first_try,json=firstTry,proto3" json:"first_try,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1170,6 +1171,13 @@ func (x *OpenSession) GetSeenTimeline() uint64 {
 		return x.SeenTimeline
 	}
 	return 0
+}
+
+func (x *OpenSession) GetFirstTry() bool {
+	if x != nil {
+		return x.FirstTry
+	}
+	return false
 }
 
 type SessionCall struct {
@@ -1398,6 +1406,7 @@ type Opened struct {
 	History       uint64                 `protobuf:"varint,6,opt,name=history,proto3" json:"history,omitempty"`
 	Revision      *uint64                `protobuf:"varint,7,opt,name=revision,proto3,oneof" json:"revision,omitempty"`
 	WentBack      bool                   `protobuf:"varint,8,opt,name=went_back,json=wentBack,proto3" json:"went_back,omitempty"`
+	CellVersion   uint32                 `protobuf:"varint,9,opt,name=cell_version,json=cellVersion,proto3" json:"cell_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1486,6 +1495,13 @@ func (x *Opened) GetWentBack() bool {
 		return x.WentBack
 	}
 	return false
+}
+
+func (x *Opened) GetCellVersion() uint32 {
+	if x != nil {
+		return x.CellVersion
+	}
+	return 0
 }
 
 type Leader struct {
@@ -2889,6 +2905,8 @@ type OpenNode struct {
 	Create        *Creation              `protobuf:"bytes,3,opt,name=create,proto3" json:"create,omitempty"`
 	LockDelayMs   uint32                 `protobuf:"varint,4,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
 	Within        uint64                 `protobuf:"varint,5,opt,name=within,proto3" json:"within,omitempty"`
+	TryAcquire    bool                   `protobuf:"varint,6,opt,name=try_acquire,json=tryAcquire,proto3" json:"try_acquire,omitempty"`
+	Shared        bool                   `protobuf:"varint,7,opt,name=shared,proto3" json:"shared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2956,6 +2974,20 @@ func (x *OpenNode) GetWithin() uint64 {
 		return x.Within
 	}
 	return 0
+}
+
+func (x *OpenNode) GetTryAcquire() bool {
+	if x != nil {
+		return x.TryAcquire
+	}
+	return false
+}
+
+func (x *OpenNode) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
 }
 
 type Creation struct {
@@ -4889,12 +4921,13 @@ func (*Done) Descriptor() ([]byte, []int) {
 }
 
 type NodeOpened struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Handle        uint64                 `protobuf:"varint,1,opt,name=handle,proto3" json:"handle,omitempty"`
-	Instance      uint64                 `protobuf:"varint,2,opt,name=instance,proto3" json:"instance,omitempty"`
-	Created       bool                   `protobuf:"varint,3,opt,name=created,proto3" json:"created,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Handle         uint64                 `protobuf:"varint,1,opt,name=handle,proto3" json:"handle,omitempty"`
+	Instance       uint64                 `protobuf:"varint,2,opt,name=instance,proto3" json:"instance,omitempty"`
+	Created        bool                   `protobuf:"varint,3,opt,name=created,proto3" json:"created,omitempty"`
+	LockGeneration uint64                 `protobuf:"varint,4,opt,name=lock_generation,json=lockGeneration,proto3" json:"lock_generation,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeOpened) Reset() {
@@ -4946,6 +4979,13 @@ func (x *NodeOpened) GetCreated() bool {
 		return x.Created
 	}
 	return false
+}
+
+func (x *NodeOpened) GetLockGeneration() uint64 {
+	if x != nil {
+		return x.LockGeneration
+	}
+	return 0
 }
 
 type LockState struct {
@@ -7497,7 +7537,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\aHOLDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06CLOSED\x10\x04\x12\b\n" +
-	"\x04LOST\x10\x05\"\xe7\x01\n" +
+	"\x04LOST\x10\x05\"\x84\x02\n" +
 	"\vOpenSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x19\n" +
@@ -7506,7 +7546,9 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x04cell\x18\x05 \x01(\tR\x04cell\x12\x17\n" +
 	"\agive_up\x18\x06 \x01(\bR\x06giveUp\x12#\n" +
 	"\rseen_revision\x18\a \x01(\x04R\fseenRevision\x12#\n" +
-	"\rseen_timeline\x18\t \x01(\x06R\fseenTimeline\"\x9c\x01\n" +
+	"\rseen_timeline\x18\t \x01(\x06R\fseenTimeline\x12\x1b\n" +
+	"\tfirst_try\x18\n" +
+	" \x01(\bR\bfirstTry\"\x9c\x01\n" +
 	"\vSessionCall\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1f\n" +
 	"\vdeadline_ms\x18\x02 \x01(\rR\n" +
@@ -7529,7 +7571,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"allHandles\x12+\n" +
 	"\x05cache\x18\f \x03(\v2\x15.bramah.v1.CacheReplyR\x05cache\x12*\n" +
 	"\x11keep_alive_failed\x18\r \x01(\bR\x0fkeepAliveFailed\x12\x1a\n" +
-	"\btimeline\x18\x0e \x01(\x06R\btimeline\"\xfd\x01\n" +
+	"\btimeline\x18\x0e \x01(\x06R\btimeline\"\xa0\x02\n" +
 	"\x06Opened\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x19\n" +
 	"\blease_ms\x18\x02 \x01(\rR\aleaseMs\x12\x12\n" +
@@ -7538,7 +7580,8 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\amembers\x18\x05 \x03(\v2\x11.bramah.v1.MemberR\amembers\x12\x18\n" +
 	"\ahistory\x18\x06 \x01(\x04R\ahistory\x12\x1f\n" +
 	"\brevision\x18\a \x01(\x04H\x00R\brevision\x88\x01\x01\x12\x1b\n" +
-	"\twent_back\x18\b \x01(\bR\bwentBackB\v\n" +
+	"\twent_back\x18\b \x01(\bR\bwentBack\x12!\n" +
+	"\fcell_version\x18\t \x01(\rR\vcellVersionB\v\n" +
 	"\t_revision\"P\n" +
 	"\x06Leader\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12\x12\n" +
@@ -7642,13 +7685,16 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x04read\x18\x01 \x01(\tR\x04read\x12\x14\n" +
 	"\x05write\x18\x02 \x01(\tR\x05write\x12\x1d\n" +
 	"\n" +
-	"change_acl\x18\x03 \x01(\tR\tchangeAcl\"\xac\x01\n" +
+	"change_acl\x18\x03 \x01(\tR\tchangeAcl\"\xe5\x01\n" +
 	"\bOpenNode\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12#\n" +
 	"\x04mode\x18\x02 \x01(\v2\x0f.bramah.v1.ModeR\x04mode\x12+\n" +
 	"\x06create\x18\x03 \x01(\v2\x13.bramah.v1.CreationR\x06create\x12\"\n" +
 	"\rlock_delay_ms\x18\x04 \x01(\rR\vlockDelayMs\x12\x16\n" +
-	"\x06within\x18\x05 \x01(\x04R\x06within\"\xbe\x01\n" +
+	"\x06within\x18\x05 \x01(\x04R\x06within\x12\x1f\n" +
+	"\vtry_acquire\x18\x06 \x01(\bR\n" +
+	"tryAcquire\x12\x16\n" +
+	"\x06shared\x18\a \x01(\bR\x06shared\"\xbe\x01\n" +
 	"\bCreation\x12\x12\n" +
 	"\x04must\x18\x01 \x01(\bR\x04must\x12#\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x0f.bramah.v1.KindR\x04kind\x12\x1c\n" +
@@ -7785,12 +7831,13 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\bsessions\x18\x0f \x01(\v2\x16.bramah.v1.SessionPageH\x00R\bsessions\x12-\n" +
 	"\x05quota\x18\x10 \x01(\v2\x15.bramah.v1.QuotaStateH\x00R\x05quotaB\t\n" +
 	"\aoutcome\"\x06\n" +
-	"\x04Done\"Z\n" +
+	"\x04Done\"\x83\x01\n" +
 	"\n" +
 	"NodeOpened\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\x04R\x06handle\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\x04R\binstance\x12\x18\n" +
-	"\acreated\x18\x03 \x01(\bR\acreated\"S\n" +
+	"\acreated\x18\x03 \x01(\bR\acreated\x12'\n" +
+	"\x0flock_generation\x18\x04 \x01(\x04R\x0elockGeneration\"S\n" +
 	"\tLockState\x12,\n" +
 	"\x05state\x18\x01 \x01(\v2\x16.bramah.v1.HandleStateR\x05state\x12\x18\n" +
 	"\awaiters\x18\x02 \x01(\x04R\awaiters\"M\n" +

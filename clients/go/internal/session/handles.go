@@ -46,8 +46,29 @@ type Handle struct {
 
 // Open opens a node. If it fails, no handle stays open in the cell.
 func (k *Keeper) Open(ctx context.Context, open *pb.OpenNode) (*Handle, error) {
+	k.mu.Lock()
+	session, misses := k.session, k.session.misses
+	k.mu.Unlock()
 	c := k.call(ctx, nil, open)
-	return c.handle, c.err
+	generation := c.outcome.GetNodeOpened().GetLockGeneration()
+	if c.err != nil || generation == 0 || c.handle.adopt(generation, session, misses) {
+		return c.handle, c.err
+	}
+	_ = c.handle.Close(ctx) // If that fails, it goes on in the background.
+	open = proto.CloneOf(open)
+	open.TryAcquire = false
+	return k.Open(ctx, open)
+}
+
+// adopt accepts the lock that came with the handle, unless its loss may have been missed since the handle was asked for.
+func (h *Handle) adopt(generation uint64, asked *session, misses uint64) bool {
+	h.keeper.mu.Lock()
+	defer h.keeper.mu.Unlock()
+	if h.session != asked || asked.misses != misses {
+		return false
+	}
+	h.place, h.generation = pb.HandleState_HOLDING, generation
+	return true
 }
 
 func (k *Keeper) newHandle(path string, opened *pb.NodeOpened) *Handle {
@@ -187,6 +208,9 @@ func (k *Keeper) onHandles(states []*pb.HandleState, complete bool) {
 	for _, state := range states {
 		h := k.session.handles[state.Handle]
 		if h == nil {
+			if state.Place == pb.HandleState_LOST || state.Place == pb.HandleState_CLOSED {
+				k.session.misses++
+			}
 			continue
 		}
 		listed[h.ID] = state.Place
@@ -201,6 +225,7 @@ func (k *Keeper) onHandles(states []*pb.HandleState, complete bool) {
 		}
 	}
 	if complete {
+		k.session.misses++
 		for _, h := range k.session.handles {
 			if place, ok := listed[h.ID]; !ok || place != h.place {
 				h.doubt()

@@ -76,6 +76,9 @@ type session struct {
 	handles map[uint64]*Handle
 	cache   cacheState
 
+	nonceSent bool
+	misses    uint64 // How often the loss of a lock may have gone unnoticed, because its handle was not known yet.
+
 	ended      error     // Why the session is over.
 	drainUntil time.Time // How long an ended session waits for its remaining answers.
 

@@ -9,6 +9,9 @@ import (
 
 // Acquire asks for the lock, and returns its generation. After an error, the caller must discard the handle.
 func (h *Handle) Acquire(ctx context.Context, shared, wait bool) (generation uint64, err error) {
+	h.keeper.mu.Lock()
+	generation = h.generation // It may have come with the handle.
+	h.keeper.mu.Unlock()
 	for queued := false; generation == 0; queued = wait {
 		if err := h.ask(ctx, &pb.Acquire{Handle: h.ID, Shared: shared, Wait: wait}); err != nil {
 			// A waiter keeps its place through an outage, for as long as the session lasts.

@@ -62,6 +62,7 @@ func (k *Keeper) dial(address string) {
 	r.attempts[address], r.cursor = this, slices.Index(r.addresses, address)
 	signal(k.wake) // The next step sets the timer for slowAt.
 	session, open := k.session, k.openRequest()
+	open.FirstTry, session.nonceSent = !session.nonceSent, true
 	// A slow name server or link gets more time in later rounds.
 	patience := connectTimeout << min(r.failedRounds(), 3)
 	k.tasks.Go(func() {

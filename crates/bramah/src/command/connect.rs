@@ -26,6 +26,32 @@ pub async fn client(shared: &Shared) -> Result<Client, Failure> {
     }
 }
 
+/// Runs a command that needs no session, whose opening and end would be two log entries. A write is still executed only once.
+pub async fn one_call<T>(
+    shared: &Shared,
+    call: impl AsyncFn(&Client) -> Result<T, Error>,
+) -> Result<T, Failure> {
+    let sessionless = builder(shared, "bramah command line").without_session().await;
+    let sessionless = explained(shared, sessionless).await?;
+    let result = call(&sessionless).await;
+    sessionless.close().await;
+    match result {
+        // The cell has no room for another idempotency key, but keeps a reserve for sessions.
+        Err(Error::Overloaded { may_have_been_done: false, .. }) => {
+            let client = client(shared).await?;
+            let result = call(&client).await;
+            client.close().await;
+            Ok(result?)
+        }
+        Err(Error::DeadlineExceeded { message, may_have_been_done: false }) => {
+            let error =
+                Error::Unavailable { message, may_have_been_done: false, retry_after: Duration::ZERO };
+            Err(explain(error, shared).await)
+        }
+        result => Ok(result?),
+    }
+}
+
 /// A client for a command that runs for a long time. `what` appears in the list of sessions.
 pub async fn long_client(shared: &Shared, what: &str) -> Result<Client, Failure> {
     client_with_lease(shared, what, Duration::ZERO).await

@@ -1,16 +1,15 @@
 //! `bramah counter incr|get|reset`.
 
-use bramah_client::IncrementOptions;
+use bramah_client::{Client, IncrementOptions};
 use serde_json::json;
 
-use super::connect::client;
+use super::connect::one_call;
 use crate::cli::{CounterCommand, Shared};
 use crate::output::{Failure, Printer, put_counter};
 
 /// Runs the command, and prints the value of the counter.
 pub async fn run(shared: &Shared, command: CounterCommand) -> Result<(), Failure> {
-    let client = client(shared).await?;
-    let result = match &command {
+    let call = async |client: &Client| match &command {
         CounterCommand::Incr { path, delta, floor, ceiling, no_create } => {
             let options = IncrementOptions { create: !no_create, floor: *floor, ceiling: *ceiling };
             client.counter(path).add(*delta, options).await
@@ -20,8 +19,7 @@ pub async fn run(shared: &Shared, command: CounterCommand) -> Result<(), Failure
             client.counter(path).set(*value).if_value(*expect).await
         }
     };
-    client.close().await;
-    let value = result?;
+    let value = one_call(shared, call).await?;
     let path = match command {
         CounterCommand::Incr { path, .. } | CounterCommand::Reset { path, .. } => path,
         CounterCommand::Get(args) => args.path,

@@ -15,6 +15,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Even with `--wait 0s`, this much time is allowed for former holders, because this process already held the
 /// lock when it found them.
 const MIN_WAIT: Duration = Duration::from_secs(20);
+/// From this cell version on, a deleted lock waits for its former holders, for a minute at least (guarantee L-8).
+const DELAYING_VERSION: u32 = 6;
 /// How much of a lock's name appears in the name of its session, which may have 256 bytes.
 const MAX_NAME_BYTES: usize = 120;
 
@@ -85,7 +87,7 @@ pub(super) fn session_name(name: &str) -> String {
 /// The node of a lock can be deleted while a command runs under it, and a new node of the same name has a new
 /// lock, which nobody holds. Therefore a process that has got the lock waits here until the commands of
 /// [former holders](is_former) have ended, before it starts its own. The returned handle marks the session as
-/// one that runs a command.
+/// one that runs a command. It needs no mark if its command `ends_in_time` after a loss, for the delay that the cell enforces.
 ///
 /// # Errors
 /// If they have not ended after `wait` (`None`: no limit), or if the lock was lost meanwhile.
@@ -94,10 +96,17 @@ pub(super) async fn wait_for_former_holders(
     name: &str,
     sequencer: &Sequencer,
     wait: Option<Duration>,
+    ends_in_time: bool,
 ) -> Result<Option<Handle>, Failure> {
     let client = &client.session_for(&sequencer.path).await?;
     let began = Instant::now();
     let mut former = former_holders(client, name).await?;
+    if former.is_empty()
+        && ends_in_time
+        && client.session().is_some_and(|it| it.cell_version >= DELAYING_VERSION)
+    {
+        return Ok(None);
+    }
     while !former.is_empty() {
         if wait.is_some_and(|wait| began.elapsed() > wait.max(MIN_WAIT)) {
             let message = format!(

@@ -59,15 +59,16 @@ async fn run_under_lock(
     };
     let acquire = async {
         let lock = request.await?;
-        let held = wait_for_former_holders(client, name, lock.sequencer(), args.wait).await?;
+        let ends_in_time = args.run.grace <= MAX_LOCK_DELAY;
+        let held = wait_for_former_holders(client, name, lock.sequencer(), args.wait, ends_in_time).await?;
         Ok::<_, Failure>((lock, held))
     };
     let (lock, _held) = signals.unless_asked_to_end(acquire).await.ok_or_else(asked_to_end)??;
     let client = &client.session_for(&lock.sequencer().path).await?;
     let lost = lost_or_in_jeopardy(client, || lock.status(), lock.lost());
     let ended = run_holding(client, args, name, lock.sequencer(), lost, signals).await;
-    // If this fails, the lock is released with the session.
-    let _ = lock.release().await;
+    // The end of the session releases the lock. Doing that first would be another log entry.
+    client.clone().close().await;
     after(ended?, &format!("the lock {name}"))
 }
 
@@ -89,7 +90,7 @@ async fn run_under_permit(
             let message = format!("all {count} permits of {name} are in use; wait longer, or try again");
             return Err(Failure::refused(message));
         };
-        let held = wait_for_former_holders(client, name, permit.sequencer(), args.wait).await?;
+        let held = wait_for_former_holders(client, name, permit.sequencer(), args.wait, false).await?;
         Ok((permit, held))
     };
     let (permit, _held) = signals.unless_asked_to_end(acquire).await.ok_or_else(asked_to_end)??;

@@ -7,11 +7,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileTypeExt;
 
 use base64::Engine;
-use bramah_client::Stat;
+use bramah_client::{Client, Stat};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::connect::client;
+use super::connect::{client, one_call};
 use super::{large_tree, table};
 use crate::cli::{LsArgs, MkdirArgs, PathArgs, RmArgs, SetArgs, Shared};
 use crate::input::read_at_most;
@@ -24,10 +24,7 @@ const MAX_CONTENTS_BYTES: u64 = 256 * 1024;
 /// Writes the contents of a file to standard output unchanged; at a terminal, with a line end if they have
 /// none.
 pub async fn get(shared: &Shared, args: PathArgs) -> Result<(), Failure> {
-    let client = client(shared).await?;
-    let file = client.get(&args.path).await;
-    client.close().await;
-    let file = file?;
+    let file = one_call(shared, async |client| client.get(&args.path).await).await?;
     let printer = Printer { json: shared.is_json() };
     if !shared.is_json() {
         printer.bytes(&file.contents)?;
@@ -48,11 +45,11 @@ pub async fn get(shared: &Shared, args: PathArgs) -> Result<(), Failure> {
 pub async fn set(shared: &Shared, args: SetArgs) -> Result<(), Failure> {
     let contents = contents(&args)?;
     warn_of_lists(&args.path, &contents);
-    let client = client(shared).await?;
-    let set = client.set(&args.path, contents).if_generation(args.if_generation);
-    let written = if args.parents { set.parents().await } else { set.await };
-    client.close().await;
-    let written = written?;
+    let set = async |client: &Client| {
+        let set = client.set(&args.path, contents.clone()).if_generation(args.if_generation);
+        if args.parents { set.parents().await } else { set.await }
+    };
+    let written = one_call(shared, set).await?;
     let text = format!("{} has generation {}", args.path, written.generation);
     let answer = json!({
         "path": args.path,
@@ -130,20 +127,17 @@ fn read(reader: impl Read, name: &str) -> Result<Bytes, Failure> {
 
 /// Creates a directory.
 pub async fn mkdir(shared: &Shared, args: MkdirArgs) -> Result<(), Failure> {
-    let client = client(shared).await?;
-    let made = if args.parents { client.mkdir_all(&args.path).await } else { client.mkdir(&args.path).await };
-    client.close().await;
-    let made = made?;
+    let mkdir = async |client: &Client| {
+        if args.parents { client.mkdir_all(&args.path).await } else { client.mkdir(&args.path).await }
+    };
+    let made = one_call(shared, mkdir).await?;
     let answer = json!({ "path": args.path, "revision": made.revision, "created": made.created });
     Printer { json: shared.is_json() }.answer("", answer)
 }
 
 /// Lists a directory.
 pub async fn ls(shared: &Shared, args: LsArgs) -> Result<(), Failure> {
-    let client = client(shared).await?;
-    let entries = client.list(&args.path).await;
-    client.close().await;
-    let entries = entries?;
+    let entries = one_call(shared, async |client| client.list(&args.path).await).await?;
     let listed: Vec<Value> = entries
         .iter()
         .map(|entry| {
@@ -179,10 +173,7 @@ pub async fn ls(shared: &Shared, args: LsArgs) -> Result<(), Failure> {
 
 /// Shows the metadata of a node.
 pub async fn stat(shared: &Shared, args: PathArgs) -> Result<(), Failure> {
-    let client = client(shared).await?;
-    let stat = client.stat(&args.path).await;
-    client.close().await;
-    let stat = stat?;
+    let stat = one_call(shared, async |client| client.stat(&args.path).await).await?;
     let mut table = table::new([args.path.as_str(), ""]);
     table.add_row(["kind", kind_name(&stat)]);
     for (name, number) in [

@@ -288,3 +288,25 @@ fn a_command_uses_only_the_cell_that_it_expects() {
     assert_eq!(other.status.code(), Some(3), "{}", stderr(&other));
     assert_eq!(stdout(&cell.run(&["get", "/f"])), "x");
 }
+
+/// Guarantee G-20. The least of three tries leaves out the cell's own entries.
+#[test]
+fn commands_write_no_needless_log_entries() {
+    let cell = ProcessCell::start(1);
+    let applied = || cell.json(&["status"])["replicas"][0]["applied_index"].as_u64().unwrap();
+    let commands: [(&[&str], u64); 5] = [
+        (&["set", "/a", "1"], 1),
+        (&["counter", "incr", "/n"], 1),
+        (&["get", "/a"], 0),
+        (&["ls", "/"], 0),
+        (&["lock", "--wait", "0s", "/a", "--", "true"], 3),
+    ];
+    for (command, entries) in commands {
+        let count = |_| {
+            let (before, output) = (applied(), cell.run(command));
+            assert!(output.status.success(), "{}", stderr(&output));
+            applied() - before
+        };
+        assert_eq!((0..3).map(count).min(), Some(entries), "{command:?}");
+    }
+}

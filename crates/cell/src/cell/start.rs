@@ -311,6 +311,7 @@ async fn build(
             returned,
             addresses: replica.network.addresses.clone(),
             spans,
+            confirmations: Arc::clone(&replica.network.confirmations),
             scheduler: BatchScheduler::new(replica.config.tuning.batches_in_flight),
             waiting: WaitingRequests::default(),
             gate: CacheGate::new(
@@ -332,9 +333,9 @@ async fn build(
             machine: Arc::clone(&replica.machine),
             leadership: replica.leadership.clone(),
             forwarders,
-            confirmations: Arc::clone(&replica.network.confirmations),
+            network: replica.network.clone(),
             leases: Arc::clone(&cell.leases),
-            addresses: replica.network.addresses.clone(),
+            fastest: Arc::default(),
         },
         relay: Relay {
             links: caches(),

@@ -26,7 +26,7 @@ pub use link::LinkStatus;
 pub(crate) use link::{Lane, Link};
 pub(crate) use links::Links;
 pub(crate) use messages::{Body, HeartbeatAnswer};
-pub(crate) use network::{Confirmations, PeerNetwork};
+pub(crate) use network::{Confirmations, MANY_REQUESTS, PeerNetwork};
 pub use reports::PeerReport;
 pub(crate) use reports::Reports;
 pub(crate) use round_trips::MAX_ALLOWANCE;

@@ -29,6 +29,7 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
 
+pub(crate) use self::commit_piggyback::MANY_REQUESTS;
 use self::commit_piggyback::{Answered, piggyback_commits};
 pub(crate) use self::confirmations::Confirmations;
 use self::heartbeats::HeartbeatStream;

@@ -6,16 +6,26 @@
 //!
 //! Callers whose requests shared an entry get their answers at the same time, and may well return at the same
 //! time. The first of them wait a moment for the others. A lone request is never delayed, and neither is the
-//! first one on an idle cell.
+//! first one on an idle cell, unless it can only join the queue of a lock.
+//!
+//! On a slow network the leader is mostly idle while an entry is under way. Entries then overlap at even distances.
 
 use std::time::Duration;
 
 use bramah_machine::MAX_BATCH_REQUESTS;
 use tokio::time::{Instant, sleep_until};
 
+use super::fastest::FastestRound;
+
 /// How long the first callers that return wait for the others, counted from the answers to their common
 /// entry. The runtime's clock ticks in milliseconds, so a wait may last one more.
 const GATHER_LIMIT: Duration = Duration::from_millis(1);
+
+/// How long a request that can only join the queue of a lock waits for the release that usually follows, to share its entry.
+const QUEUEING_LIMIT: Duration = Duration::from_millis(2);
+
+/// How often to look whether the log has become idle.
+const IDLE_CHECK: Duration = Duration::from_millis(1);
 
 /// How many entries are under way, and how many requests are in them.
 #[derive(Clone, Copy)]
@@ -31,20 +41,23 @@ pub(crate) struct BatchScheduler {
     newest: usize,
     /// Until when requests wait for other callers of the newest entry.
     gather_until: Option<Instant>,
-    /// Whether requests wait for that now.
-    is_gathering: bool,
+    /// When to decide again about the requests that wait now.
+    due_at: Option<Instant>,
+    newest_sent: Instant,
+    fastest: FastestRound,
 }
 
 impl BatchScheduler {
     /// Allows at most `max_entries` under way at once.
     pub(crate) fn new(max_entries: usize) -> Self {
-        Self { max_entries, newest: 0, gather_until: None, is_gathering: false }
+        let (newest_sent, fastest) = (Instant::now(), FastestRound::default());
+        Self { max_entries, newest: 0, gather_until: None, due_at: None, newest_sent, fastest }
     }
 
     /// Whether an entry with the `waiting` requests should be proposed now. If not, ask again when more
     /// requests arrive, when an entry is settled, and when [`BatchScheduler::wait_until_due`] returns.
     pub(super) fn is_due(&mut self, waiting: usize, in_flight: InFlight) -> bool {
-        self.is_gathering = false;
+        self.due_at = None;
         if waiting == 0 {
             return false;
         }
@@ -53,13 +66,36 @@ impl BatchScheduler {
                 && waiting >= in_flight.requests.min(MAX_BATCH_REQUESTS);
         }
         let most_are_there = waiting * 4 >= self.newest * 3;
-        self.is_gathering = !most_are_there && self.gather_until.is_some_and(|until| Instant::now() < until);
-        !self.is_gathering
+        most_are_there || self.gather_until.is_none_or(|until| self.has_waited_until(until))
+    }
+
+    /// Whether requests that are not [due](BatchScheduler::is_due) should follow the entries under way all the same.
+    pub(super) fn may_overlap(&mut self, in_flight: InFlight, is_log_idle: impl FnOnce() -> bool) -> bool {
+        let has_room = (1..self.max_entries).contains(&in_flight.entries);
+        let Some(spacing) = self.fastest.spacing().filter(|_| has_room) else { return false };
+        self.has_waited_until(self.newest_sent + spacing)
+            && (is_log_idle() || self.has_waited_until(Instant::now() + IDLE_CHECK))
+    }
+
+    /// Whether requests that can only join queues, and have waited since then, need an entry of their own.
+    pub(super) fn is_queueing_due(&mut self, since: Instant) -> bool {
+        self.has_waited_until(since + QUEUEING_LIMIT)
+    }
+
+    fn has_waited_until(&mut self, until: Instant) -> bool {
+        self.due_at = Some(until).filter(|until| Instant::now() < *until);
+        self.due_at.is_none()
     }
 
     /// Notes that an entry was proposed, with this many requests from this many submissions.
     pub(super) fn entry_sent(&mut self, requests: usize, submissions: usize) {
         self.newest = if submissions > 1 { requests } else { 0 };
+        self.newest_sent = Instant::now();
+    }
+
+    /// Notes how long an entry took from its proposal to its outcomes, apart from a sync.
+    pub(super) fn record_round(&self, took: Duration) {
+        self.fastest.record(took);
     }
 
     /// Notes that the callers of an entry have their answers.
@@ -67,14 +103,14 @@ impl BatchScheduler {
         self.gather_until = Some(Instant::now() + GATHER_LIMIT);
     }
 
-    /// Returns when requests have waited long enough for other callers; never if none wait for that.
+    /// Returns when requests have waited long enough; never if none wait for a time.
     /// Cancel-safe.
     pub(super) async fn wait_until_due(&mut self) {
-        match self.gather_until.filter(|_| self.is_gathering) {
+        match self.due_at {
             Some(until) => sleep_until(until).await,
             None => std::future::pending().await,
         }
-        self.is_gathering = false;
+        self.due_at = None;
     }
 }
 
@@ -110,7 +146,7 @@ mod tests {
         assert!(!scheduler.is_due(9, in_flight(1, 10)) && scheduler.is_due(10, in_flight(1, 10)));
         assert!(scheduler.is_due(MAX_BATCH_REQUESTS, in_flight(2, MAX_BATCH_REQUESTS * 2)));
         assert!(!scheduler.is_due(1_000, in_flight(3, 10)), "there are as many as there may be");
-        assert!(!scheduler.is_gathering, "that the next is settled is enough to wait for");
+        assert!(scheduler.due_at.is_none(), "that the next is settled is enough to wait for");
     }
 
     /// Guarantee G-3: the first of those who shared an entry wait for most of the others, a moment at most.

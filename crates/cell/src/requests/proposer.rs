@@ -4,11 +4,12 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bramah_machine::internal::{BeginTimeline, LAPSE_VERSION, are_remedies};
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{
-    BatchBuilder, HISTORY_VERSION, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, Outcome, max_batch_bytes,
+    BatchBuilder, HISTORY_VERSION, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, Outcome, State, max_batch_bytes,
 };
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -27,7 +28,7 @@ use super::traced::EntrySpans;
 use crate::clock::CellTime;
 use crate::consensus::EncodedBatch;
 use crate::error::ProposeError;
-use crate::peers::PeerAddresses;
+use crate::peers::{Confirmations, MANY_REQUESTS, PeerAddresses};
 use crate::raft::{CellRaft, Leadership, StateMachine};
 use crate::spans::SpanRecorder;
 use crate::storage::log::{Log, Reserve, Space};
@@ -42,8 +43,8 @@ enum BatchFailure {
     Stopped(String),
 }
 
-/// The index of an entry, and its outcomes.
-type Executed = (u64, Vec<Outcome>);
+/// The index of an entry, its outcomes, and how long they took.
+type Executed = (u64, Vec<Outcome>, Duration);
 
 /// The number of a batch, and what became of it.
 type Settled = (u64, Passed, Result<Executed, BatchFailure>);
@@ -110,6 +111,7 @@ pub(crate) struct Proposer {
     pub(crate) returned: mpsc::UnboundedReceiver<Vec<Submission>>,
     pub(crate) addresses: PeerAddresses,
     pub(crate) spans: SpanRecorder,
+    pub(crate) confirmations: Arc<Confirmations>,
     pub(crate) scheduler: BatchScheduler,
     pub(crate) waiting: WaitingRequests,
     pub(crate) gate: CacheGate,
@@ -131,10 +133,11 @@ impl Proposer {
     pub(crate) async fn run(mut self) {
         let mut arrived = Vec::new();
         loop {
+            let (mut awaited, proposed) = (None, self.proposed.next);
             tokio::select! {
                 Some((batch, passed, result)) = self.proposed.settling.next(), if !self.proposed.settling.is_empty() => {
                     self.gate.settled(passed);
-                    self.settle(batch, result);
+                    awaited = self.settle(batch, result);
                 }
                 () = stopped(&mut self.stop) => return self.end(),
                 Some(submissions) = self.returned.recv() => self.requeue(submissions),
@@ -164,6 +167,10 @@ impl Proposer {
             let returned = self.gate.follow(&self.leadership.borrow());
             self.waiting.put_back(returned);
             self.dispatch();
+            // No next entry carries the news of the commit, and the callers that could send one wait for it.
+            if let Some(index) = awaited.filter(|_| self.proposed.next == proposed) {
+                self.confirmations.note_awaited(index);
+            }
             if self.has_waiting() {
                 self.proposed.timer.set(Instant::now() + DEADLINE_GRAIN);
             }
@@ -280,9 +287,20 @@ impl Proposer {
     }
 
     fn batch_is_due(&mut self) -> bool {
-        let (entries, requests) = (self.proposed.batches.len(), self.proposed.requests);
-        self.scheduler
-            .is_due(self.waiting.requests + self.gate.ready_requests(), InFlight { entries, requests })
+        let in_flight = InFlight { entries: self.proposed.batches.len(), requests: self.proposed.requests };
+        let (waiting, log) = (self.waiting.requests + self.gate.ready_requests(), &self.log);
+        let is_due = self.scheduler.is_due(waiting, in_flight)
+            || (waiting > 0 && self.scheduler.may_overlap(in_flight, || log.is_idle()));
+        is_due && self.only_queueing_since().is_none_or(|since| self.scheduler.is_queueing_due(since))
+    }
+
+    /// Since when the waiting requests wait, if they are few and can only join the queues of locks.
+    fn only_queueing_since(&self) -> Option<Instant> {
+        let all = &self.waiting.submissions;
+        let is_few = self.waiting.requests < MANY_REQUESTS && self.gate.ready_requests() == 0;
+        let only_queue =
+            |state: &State| all.iter().all(|it| state.only_queues(it.count as usize, &it.requests));
+        all.front().filter(|_| is_few && self.machine.read(only_queue)).map(|first| first.submitted)
     }
 
     fn propose_batch(&mut self, leader: LeaderId) {
@@ -301,7 +319,7 @@ impl Proposer {
         self.proposed.settling.push(Box::pin(async move {
             if let Some(outcomes) = too_early {
                 tokio::spawn(async move { raft.client_write(batch).await });
-                return (id, passed, Ok((0, outcomes)));
+                return (id, passed, Ok((0, outcomes, Duration::ZERO)));
             }
             (id, passed, execute(&raft, leader, batch).await)
         }));
@@ -363,13 +381,18 @@ impl Proposer {
         submissions
     }
 
-    fn settle(&mut self, batch: u64, result: Result<Executed, BatchFailure>) {
+    /// Returns the index of the entry if a follower has callers in it, and would not be told of its commit at once.
+    fn settle(&mut self, batch: u64, result: Result<Executed, BatchFailure>) -> Option<u64> {
         let batch = self.proposed.remove(batch);
         self.scheduler.entry_settled();
         match result {
-            Ok((index, outcomes)) => {
+            Ok((index, outcomes, took)) => {
+                self.scheduler.record_round(took.saturating_sub(self.log.sync_time()));
                 self.record_spans(index, &batch);
+                let mut submissions = batch.iter().filter_map(|(_, submission)| submission.as_ref());
+                let is_awaited = outcomes.len() >= MANY_REQUESTS && submissions.any(Submission::is_forwarded);
                 deliver_outcomes(batch, outcomes);
+                return is_awaited.then_some(index);
             }
             Err(BatchFailure::Refused) => self.requeue(unexpired(batch).collect()),
             Err(BatchFailure::Unknown) => {
@@ -380,6 +403,7 @@ impl Proposer {
                 submission.fail(ProposeError::Stopping { why: why.clone(), under_way: true });
             }),
         }
+        None
     }
 
     /// Records the spans of the traced requests in an entry that was applied.
@@ -468,11 +492,11 @@ impl ProposedBatches {
 
 /// Has an entry appended, but only if this replica is still this `leader`, and waits until it is applied.
 async fn execute(raft: &CellRaft, leader: LeaderId, batch: EncodedBatch) -> Result<Executed, BatchFailure> {
-    let (responder, outcomes) = ProgressResponder::complete_only();
+    let ((responder, outcomes), began) = (ProgressResponder::complete_only(), Instant::now());
     let written = raft.write(batch).with_leader(leader).responder(responder).await;
     written.map_err(|fatal| BatchFailure::Stopped(fatal.to_string()))?;
     match outcomes.await {
-        Ok(Ok(response)) => Ok((response.log_id.index, response.data)),
+        Ok(Ok(response)) => Ok((response.log_id.index, response.data, began.elapsed())),
         Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(BatchFailure::Refused),
         // Removed from the log here, but another replica may still have it in its own.
         Ok(Err(_)) => Err(BatchFailure::Unknown),

@@ -7,19 +7,20 @@ use std::time::Duration;
 
 use bramah_machine::SessionId;
 use bramah_machine::planted::{self, Bug};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
 use super::barrier::Barrier;
+use super::fastest::{FastestRound, OVERLAPS};
 use super::forward::Forwarders;
 use super::intake::BarrierRequest;
 use super::leases::{Extended, Leases};
 use crate::clock::retries::FIRST_PAUSE;
 use crate::error::ProposeError;
-use crate::peers::{Confirmations, PeerAddresses};
+use crate::peers::PeerNetwork;
 use crate::raft::{CellRaft, Leadership, StateMachine};
 
-/// How many read indexes may be under way at once. Requests that come meanwhile share the next one.
+/// How many read indexes may be under way at once, unless [they overlap](FastestRound). Requests that come meanwhile share the next one.
 const IN_FLIGHT: usize = 2;
 
 /// How long one try may take before this replica checks again who leads.
@@ -32,18 +33,25 @@ pub(crate) struct ReadIndexes {
     pub(crate) machine: Arc<StateMachine>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) forwarders: Forwarders,
-    pub(crate) confirmations: Arc<Confirmations>,
+    pub(crate) network: PeerNetwork,
     pub(crate) leases: Arc<Leases>,
-    pub(crate) addresses: PeerAddresses,
+    pub(crate) fastest: Arc<FastestRound>,
 }
 
 impl ReadIndexes {
     /// Runs until nobody can send requests any more.
     pub(crate) async fn run(self, mut asked: mpsc::UnboundedReceiver<BarrierRequest>) {
         let in_flight = Arc::new(Semaphore::new(IN_FLIGHT));
-        let mut requests = Vec::new();
+        let overlapping = Arc::new(Semaphore::new(OVERLAPS as usize));
+        let (mut requests, mut began) = (Vec::new(), Instant::now());
         while asked.recv_many(&mut requests, 4_096).await > 0 {
-            let Ok(place) = Arc::clone(&in_flight).acquire_owned().await else { return };
+            let place = tokio::select! {
+                biased;
+                Ok(place) = Arc::clone(&in_flight).acquire_owned() => place,
+                Some(place) = self.overlap(&overlapping, began) => place,
+                else => return,
+            };
+            began = Instant::now();
             tokio::task::yield_now().await;
             while let Ok(request) = asked.try_recv() {
                 requests.push(request);
@@ -57,6 +65,15 @@ impl ReadIndexes {
         }
     }
 
+    /// A further place, once the last round, which began then, is far enough ahead.
+    async fn overlap(&self, places: &Arc<Semaphore>, began: Instant) -> Option<OwnedSemaphorePermit> {
+        let due = began + self.fastest.spacing()?;
+        if Instant::now() < due {
+            tokio::time::sleep_until(due).await;
+        }
+        Arc::clone(places).acquire_owned().await.ok()
+    }
+
     /// Tries until it succeeds, or until all deadlines have passed.
     async fn answer_all(mut self, mut requests: Vec<BarrierRequest>) {
         loop {
@@ -65,7 +82,9 @@ impl ReadIndexes {
             if requests.is_empty() {
                 return;
             }
+            let began = Instant::now();
             if let Some(barrier) = self.try_once(&requests, leadership).await {
+                self.fastest.record(began.elapsed());
                 return answer(requests, &barrier);
             }
             // The pause does not grow, because it would add to each fail-over.
@@ -117,7 +136,10 @@ impl ReadIndexes {
     ) -> Option<Barrier> {
         let index = match planted::is(Bug::DeposedLeaderRead) {
             true => 0,
-            false => self.confirmations.read_index(&self.raft).await?,
+            false if self.fastest.spacing().is_some() => {
+                self.network.overlapping_read_index(&self.raft).await?
+            }
+            false => self.network.confirmations.read_index(&self.raft).await?,
         };
         self.machine.until_applied(index).await;
         let extended = match oldest {
@@ -139,7 +161,7 @@ impl ReadIndexes {
                 // The caller has given up.
                 drop(request);
             } else if request.deadline <= now {
-                let members = self.addresses.describe();
+                let members = self.network.addresses.describe();
                 let _ =
                     request.done.send(Err(ProposeError::NoLeader { waited: now - request.asked, members }));
             } else {

@@ -45,6 +45,11 @@ pub struct Submission {
 }
 
 impl Submission {
+    /// Whether a follower has sent it for its clients.
+    pub(super) fn is_forwarded(&self) -> bool {
+        self.only_if_leading && !self.internal
+    }
+
     /// Tells the caller why there are no outcomes.
     pub(crate) fn fail(self, error: ProposeError) {
         (self.done)(Err(if self.tried_before { error.uncertain() } else { error }));

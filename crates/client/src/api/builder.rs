@@ -13,7 +13,7 @@ use super::client::Client;
 use super::client::cells::unavailable;
 use crate::error::{Error, with_causes};
 use crate::session::cache::clock::{self, Clock};
-use crate::session::link::{self, TIMEOUTS};
+use crate::session::link::{self, OpenError, TIMEOUTS};
 use crate::session::runtime::Runtime;
 use crate::session::security::{Security, split_scheme};
 use crate::session::settings::{Route, Settings, check_address, check_deadline, invalid};
@@ -248,7 +248,7 @@ impl ClientBuilder {
         Client::start(runtime, self.settings().await?, deadline).await
     }
 
-    /// Creates a client that has no session and connects for each call. Use it for occasional calls, or when
+    /// Creates a client that has no session, and keeps no connection between occasional calls. Use it for those, or when
     /// the cell cannot open a session because its disks are full. As with a session, the cell executes each
     /// call only once. Handles, locks and watches need a session. This must be called in a tokio runtime.
     ///
@@ -307,7 +307,10 @@ impl ClientBuilder {
 
     async fn check_cell(&self, transport: Arc<dyn Transport>, address: &str) -> Result<(), String> {
         let channel = channel(transport, address, TIMEOUTS).await.map_err(|error| with_causes(&error))?;
-        link::check_cell(channel, &self.token, &self.cell).await
+        link::check_cell(channel, &self.token, &self.cell).await.map_err(|error| match error {
+            OpenError::Unreachable(text) => text,
+            OpenError::Refused(failure) => failure.message,
+        })
     }
 
     fn check(&self) -> Result<(), Error> {

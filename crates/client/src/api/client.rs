@@ -100,6 +100,8 @@ pub struct SessionInfo {
     pub session: u64,
     /// The cell name.
     pub cell: String,
+    /// The version of the cell's rules when the client last connected; 0 if the replica is too old to say.
+    pub cell_version: u32,
     /// The replica that the client is connected to, or was last connected to.
     pub replica: u64,
     /// The address of this replica.
@@ -229,6 +231,7 @@ impl Client {
         (view.session != 0).then(|| SessionInfo {
             session: view.session,
             cell: view.cell.clone(),
+            cell_version: view.cell_version,
             replica: view.replica,
             address: view.address.clone(),
             connected: view.channel.is_some(),

@@ -46,13 +46,15 @@ pub struct OpenRequest {
     lock_delay: Duration,
     /// The handle of a directory, which belongs to the session of `client`.
     within: Option<Arc<LockState>>,
+    /// Whether to share the lock, if the handle is to get it at once when it is free.
+    acquires: Option<bool>,
 }
 
 impl OpenRequest {
     fn new(client: Client, path: String, within: Option<Arc<LockState>>) -> Self {
         let creation = v1::Creation { kind: v1::Kind::File.into(), ..Default::default() };
         let (mode, lock_delay) = (v1::Mode::default(), Duration::ZERO);
-        Self { client, path, mode, create: None, creation, lock_delay, within }
+        Self { client, path, mode, create: None, creation, lock_delay, within, acquires: None }
     }
 
     /// Lets the handle read the node.
@@ -123,6 +125,12 @@ impl OpenRequest {
         self
     }
 
+    /// Saves the call that acquires a free lock. Older cells ignore this.
+    pub(super) fn acquiring(mut self, shared: bool) -> Self {
+        self.acquires = Some(shared);
+        self
+    }
+
     fn operation(&self, path: String, within: Option<&Arc<LockState>>) -> Op {
         let mut mode = self.mode;
         mode.read |= !mode.write && !mode.change_acl;
@@ -130,7 +138,16 @@ impl OpenRequest {
             self.create.as_ref().map(|create| v1::Creation { must: create.must, ..self.creation.clone() });
         let lock_delay_ms = u32::try_from(self.lock_delay.as_millis()).unwrap_or(u32::MAX);
         let within = within.map_or(0, |lock_state| lock_state.handle);
-        Op::OpenNode(v1::OpenNode { path, mode: Some(mode), create, lock_delay_ms, within })
+        let (try_acquire, shared) = (self.acquires.is_some(), self.acquires == Some(true));
+        Op::OpenNode(v1::OpenNode {
+            path,
+            mode: Some(mode),
+            create,
+            lock_delay_ms,
+            within,
+            try_acquire,
+            shared,
+        })
     }
 
     async fn open(self) -> Result<Handle, Error> {
@@ -167,20 +184,30 @@ impl OpenRequest {
             }
             within => within.clone(),
         };
+        let misses = client.shared.handles.misses();
         let answered = client
             .shared
             .queue
             .call(self.operation(place.sent(), within.as_ref()), attempt.time_left(), within)
             .await?;
-        let Outcome::NodeOpened(v1::NodeOpened { handle, instance, created }) = answered.outcome else {
+        let Outcome::NodeOpened(v1::NodeOpened { handle, instance, created, lock_generation }) =
+            answered.outcome
+        else {
             return Err(Error::unexpected("open"));
         };
         let mut lock_state = LockState::new(answered.session, handle, client.canonical(&self.path), instance);
         lock_state.confirms_on_close = client.shared.settings.confirms_on_close;
         let lock_state = Arc::new(lock_state);
-        client.shared.handles.open(&lock_state);
+        let acquired = self.acquires.filter(|_| lock_generation != 0);
+        acquired.into_iter().for_each(|shared| lock_state.opened_holding(lock_generation, shared));
+        let may_have_lost = client.shared.handles.open(&lock_state) != misses && acquired.is_some();
         let names_cell = client.sequencers_name_cell();
-        Ok(Handle { client, lock_state, created, names_cell })
+        let handle = Handle { client, lock_state, created, names_cell };
+        if !may_have_lost {
+            return Ok(handle);
+        }
+        handle.close().await;
+        Box::pin(Self { acquires: None, ..self.clone() }.open_at_owner(attempt)).await
     }
 }
 

@@ -118,6 +118,7 @@ impl LockRequest {
     async fn open(&self) -> Result<Handle, Error> {
         let existing = || {
             let open = self.client.open(&*self.path).write().lock_delay(self.lock_delay);
+            let open = open.acquiring(self.mode == LockMode::Shared);
             if self.read { open.read() } else { open }
         };
         let create = |open: OpenRequest| {

@@ -601,8 +601,11 @@ impl Calls {
 
 /// The time that the cell gets for a call, in milliseconds: a little less than the call has left.
 pub(crate) fn deadline_for_cell(left: Duration) -> u32 {
-    let allowed = left - (left / 10).min(ANSWER_MARGIN);
-    u32::try_from(allowed.as_millis()).unwrap_or(u32::MAX).max(1)
+    u32::try_from((left - answer_margin(left)).as_millis()).unwrap_or(u32::MAX).max(1)
+}
+
+pub(crate) fn answer_margin(left: Duration) -> Duration {
+    (left / 10).min(ANSWER_MARGIN)
 }
 
 fn retry_backoff(tries: u32, retry_after_ms: u32, random: &mut StdRng) -> Duration {

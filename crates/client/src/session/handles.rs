@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bramah_wire::v1;
+use bramah_wire::v1::handle_state::Place;
 use parking_lot::Mutex;
 
 use super::lock_state::{Ended, FollowUp, LockState, LostReason};
@@ -19,6 +20,8 @@ struct Table {
     open: HashMap<u64, Arc<LockState>>,
     /// How the previous session ended.
     end: Option<Ended>,
+    /// How often the loss of a lock may have gone unnoticed, because its handle was not in the table yet.
+    misses: u64,
 }
 
 impl Handles {
@@ -26,12 +29,15 @@ impl Handles {
     pub(crate) fn session_opened(&self, session: u64) {
         let mut table = self.0.lock();
         table.session = session;
+        table.misses += 1;
         table.open.values().for_each(|lock_state| lock_state.reconnected());
     }
 
     /// To be called when the cell is about to say again which handles hold their locks, or wait for them.
     pub(crate) fn unconfirmed(&self) {
-        self.0.lock().open.values().for_each(|lock_state| lock_state.reconnected());
+        let mut table = self.0.lock();
+        table.misses += 1;
+        table.open.values().for_each(|lock_state| lock_state.reconnected());
     }
 
     /// To be called when the session is over. That ends its handles for ever (guarantee H-6).
@@ -49,8 +55,13 @@ impl Handles {
         self.0.lock().open.is_empty()
     }
 
-    /// Adds a handle. Its session may already be over.
-    pub(crate) fn open(&self, lock_state: &Arc<LockState>) {
+    /// A lock that comes with a new handle can be trusted only if this has not changed since the handle was asked for.
+    pub(crate) fn misses(&self) -> u64 {
+        self.0.lock().misses
+    }
+
+    /// Adds a handle, and returns [`Handles::misses`]. Its session may already be over.
+    pub(crate) fn open(&self, lock_state: &Arc<LockState>) -> u64 {
         let mut table = self.0.lock();
         if table.session == lock_state.session {
             // A cell that was rolled back gives a number out again, and the earlier handle would never hear of its loss.
@@ -58,11 +69,12 @@ impl Handles {
                 earlier
                     .end(Ended::SessionExpired("the cell was rolled back".to_owned()), LostReason::NotHeld);
             }
-            return;
+            return table.misses;
         }
         let over = || Ended::SessionExpired(format!("session {} has ended", lock_state.session));
         let end = table.end.clone().unwrap_or_else(over);
         lock_state.end(end, LostReason::SessionExpired);
+        table.misses
     }
 
     /// Removes a handle that is being closed. Returns `false` if it was closed before, or if its session is over.
@@ -81,7 +93,11 @@ impl Handles {
 
     /// Takes the lock states that the cell reports.
     pub(crate) fn reported(&self, states: Vec<v1::HandleState>) -> Vec<FollowUp> {
-        let table = self.0.lock();
+        let mut table = self.0.lock();
+        let is_missed = |state: &v1::HandleState| {
+            matches!(state.place(), Place::Lost | Place::Closed) && !table.open.contains_key(&state.handle)
+        };
+        table.misses += u64::from(states.iter().any(is_missed));
         let follow_ups = states.into_iter().filter_map(|state| {
             let lock_state = table.open.get(&state.handle)?;
             Some((lock_state.clone(), lock_state.reported(state)?))

@@ -90,10 +90,7 @@ pub(crate) async fn open(
     // A session may outlive a certificate that is renewed too late, but a new client learns at once what is wrong.
     let is_new = request.session == 0;
     let connection = pool.connection(&address);
-    let connected = connection.connected().await.map_err(|error| {
-        let text = with_causes(&*error);
-        if is_new && is_refusal(&*error, &text) { refused(text) } else { OpenError::Unreachable(text) }
-    })?;
+    let connected = connection.connected().await.map_err(|error| unconnected(&error, is_new))?;
     let signed = token.sign(()).await.map_err(OpenError::Unreachable)?;
     let Ok(Some(_turn)) = tokio::time::timeout(TURN_TIMEOUT, connection.turn_to_open()).await else {
         return Err(OpenError::Unreachable(
@@ -116,6 +113,30 @@ pub(crate) async fn open(
     opened
 }
 
+/// Why there is no connection. Only a new client takes a refused certificate as final.
+pub(crate) fn unconnected(error: &tonic::transport::Error, is_new: bool) -> OpenError {
+    let text = with_causes(error);
+    if is_new && is_refusal(error, &text) { refused(text) } else { OpenError::Unreachable(text) }
+}
+
+/// The same for a call on a connection.
+pub(crate) fn unanswered(status: &Status, is_new: bool) -> OpenError {
+    match refusal(status) {
+        Some(failure) => OpenError::Refused(failure),
+        None if is_new && is_refusal(status, &with_causes(status)) => refused(describe(status)),
+        None => OpenError::Unreachable(describe(status)),
+    }
+}
+
+/// Whether the server has certainly not executed a call: it refuses this client, or is no replica.
+pub(crate) fn was_not_taken(status: &Status) -> bool {
+    let is_no_http2 =
+        ["frame with invalid size", "FRAME_SIZE"].iter().any(|sign| with_causes(status).contains(sign));
+    is_no_http2
+        || status.code() == Code::Unimplemented
+        || matches!(unanswered(status, true), OpenError::Refused(_))
+}
+
 fn is_without_leader(failure: &v1::Failure) -> bool {
     matches!(failure.code(), v1::failure::Code::Unavailable | v1::failure::Code::DeadlineExceeded)
 }
@@ -130,11 +151,7 @@ async fn open_session(
     let (requests, outgoing) = mpsc::channel(MESSAGES_AHEAD);
     let (is_new, headers) = (request.session == 0, signed.metadata().clone());
     let first = v1::SessionRequest { open: Some(request.clone()), ..Default::default() };
-    let unreachable = |status: Status| match refusal(&status) {
-        Some(failure) => OpenError::Refused(failure),
-        None if is_new && is_refusal(&status, &with_causes(&status)) => refused(describe(&status)),
-        None => OpenError::Unreachable(describe(&status)),
-    };
+    let unreachable = |status: Status| unanswered(&status, is_new);
     requests.try_send(Box::new(first)).map_err(|error| OpenError::Unreachable(error.to_string()))?;
     let (stream, asked) =
         (signed.map(|()| ReceiverStream::new(outgoing).map(|request| *request)), Instant::now());
@@ -203,13 +220,13 @@ fn noting_progress(response: Response<Body>, connection: Weak<Connection>) -> Re
 }
 
 /// Checks that the replica belongs to this cell, for calls that cannot name one. An empty name allows any.
-pub(crate) async fn check_cell(channel: Channel, token: &Token, cell: &str) -> Result<(), String> {
+pub(crate) async fn check_cell(channel: Channel, token: &Token, cell: &str) -> Result<(), OpenError> {
     if cell.is_empty() {
         return Ok(());
     }
-    let request = token.sign(v1::StatusRequest::default()).await?;
-    let status = client(channel).status(request).await.map_err(|status| describe(&status))?;
-    expect_cell(&status.into_inner().cell, cell)
+    let request = token.sign(v1::StatusRequest::default()).await.map_err(OpenError::Unreachable)?;
+    let status = client(channel).status(request).await.map_err(|status| unanswered(&status, true))?;
+    expect_cell(&status.into_inner().cell, cell).map_err(OpenError::Unreachable)
 }
 
 pub(crate) fn expect_cell(found: &str, expected: &str) -> Result<(), String> {

@@ -23,6 +23,7 @@
 //!
 //! | phase | what happens | next phase | call to the cell |
 //! |---|---|---|---|
+//! | none | the call that opens the handle acquires the lock | `Holding` | |
 //! | `Idle` | a caller wants the lock | `Requested` | `Acquire` |
 //! | `Idle` | the cell says that the handle holds the lock, or waits for it, though nobody wants it | `Leaving` | `Release` or `CancelAcquire` |
 //! | `Requested` | answer: the handle holds the lock | `Holding` | |
@@ -241,6 +242,13 @@ impl LockState {
     }
 
     // Called by the public types.
+
+    /// The call that opened the handle has acquired its lock for the application.
+    pub(crate) fn opened_holding(&self, generation: u64, shared: bool) {
+        self.change(|state| {
+            (state.phase, state.shared, state.taken) = (LockPhase::Holding { generation }, shared, true)
+        });
+    }
 
     /// A caller begins to wait for the lock, until [`LockState::remove_waiter`] or [`LockState::take_lock`].
     pub(crate) fn add_waiter(&self, shared: bool) -> Result<(), Error> {

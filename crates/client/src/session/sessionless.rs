@@ -8,37 +8,47 @@ use std::time::Duration;
 
 use bramah_wire::transport::channel;
 use bramah_wire::v1;
+use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::outcome::Outcome;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::metadata::MetadataValue;
+use tonic::transport::Channel;
 
 use super::addresses::Addresses;
-use super::calls::{Answered, Call, deadline_for_cell, describe, is_transient};
-use super::link::{self, TIMEOUTS};
+use super::calls::{Answered, Call, answer_margin, deadline_for_cell, describe, is_transient};
+use super::link::{self, OpenError, TIMEOUTS};
 use super::queue::{Drained, Queue, TaskRequest};
 use super::settings::Settings;
-use crate::error::{Error, with_causes};
+use crate::error::Error;
 
 /// The wait before each further round through all addresses.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 /// How long a replica may be silent before the client also asks the next one.
 const ASK_NEXT_AFTER: Duration = Duration::from_secs(1);
+/// How long a connection stays open for a next call, such as that for the next page.
+const KEEP_CONNECTION: Duration = Duration::from_millis(200);
+
+/// The index of the address that answered last, and the connection to it.
+type Preferred = Mutex<(usize, Option<Channel>)>;
 
 /// Makes the calls from `queue`, until the queue is closed and all calls are answered.
 pub(crate) async fn run(settings: Settings, queue: Arc<Queue>, _done: watch::Sender<()>) {
     let settings = Arc::new(settings);
-    let preferred = Arc::<AtomicUsize>::default();
+    let preferred = Arc::<Preferred>::default();
     let (mut drained, mut running) = (Drained::default(), JoinSet::new());
     let mut closing = false;
     while !closing || !running.is_empty() {
+        let is_connected = preferred.lock().1.is_some();
         tokio::select! {
             () = queue.woken(), if !closing => {}
             Some(_) = running.join_next() => queue.release(1),
+            () = sleep(KEEP_CONNECTION), if is_connected => preferred.lock().1 = None,
         }
         closing |= queue.drain(&mut drained);
         for call in drained.calls.drain(..) {
@@ -54,7 +64,7 @@ pub(crate) async fn run(settings: Settings, queue: Arc<Queue>, _done: watch::Sen
     }
 }
 
-async fn answer(settings: Arc<Settings>, preferred: Arc<AtomicUsize>, call: Call) {
+async fn answer(settings: Arc<Settings>, preferred: Arc<Preferred>, call: Call) {
     let outcome = PendingCall::new(&settings, &call).answer(&preferred).await;
     call.answer(outcome.map(|outcome| Answered { outcome, session: 0 }));
 }
@@ -78,41 +88,55 @@ impl<'a> PendingCall<'a> {
     /// be cut off, so the client asks the next one as well, and still accepts an answer from the first. The cell
     /// executes the call once, because all copies have the same key.
     ///
-    /// It begins at the address that answered last, whose index is `preferred`, so that a silent replica does not delay
-    /// every call.
-    async fn answer(&self, preferred: &AtomicUsize) -> Result<Outcome, Error> {
+    /// It begins at the address that answered last, so that a silent replica does not delay every call. A single replica may be
+    /// misconfigured, so the client counts as refused only if no other answers.
+    async fn answer(&self, preferred: &Preferred) -> Result<Outcome, Error> {
         let mut addresses = Addresses::new(self.settings.addresses.clone(), 0);
         let (mut unasked, mut asked) =
             ((0..addresses.len()).collect::<VecDeque<_>>(), FuturesUnordered::new());
-        unasked.rotate_left(preferred.load(Relaxed));
-        let mut failures = 0;
-        while Instant::now() < self.call.deadline {
-            if let Some(index) = unasked.pop_front() {
-                let address = addresses.get(index).to_owned();
-                asked.push(async move { (index, self.ask(&address).await) });
+        let (first, mut kept) = {
+            let mut preferred = preferred.lock();
+            (preferred.0, preferred.1.take())
+        };
+        unasked.rotate_left(first);
+        let (mut failures, mut refusal) = (0, None);
+        let left = || self.call.deadline.saturating_duration_since(Instant::now());
+        while !left().is_zero() {
+            // A copy that has no time to be answered would only leave the outcome unknown.
+            let has_time = left() > answer_margin(self.call.allowed);
+            if let Some(index) = unasked.pop_front_if(|_| has_time) {
+                let (address, kept) = (addresses.get(index).to_owned(), kept.take());
+                asked.push(async move { (index, self.ask(&address, kept).await) });
             }
             let until = if unasked.is_empty() { self.call.deadline } else { Instant::now() + ASK_NEXT_AFTER };
-            let next = timeout_at(until.min(self.call.deadline), asked.next());
-            let Ok(Some((index, answer))) = next.await else { continue };
-            let error = match answer {
-                Ok(Outcome::Failure(failure)) if is_transient(failure.code()) => failure.message,
-                Ok(Outcome::Failure(failure)) => {
-                    preferred.store(index, Relaxed);
-                    return Err(Error::from_failure(failure, self.is_uncertain()));
-                }
-                Ok(outcome) => {
-                    preferred.store(index, Relaxed);
-                    return Ok(outcome);
-                }
-                Err(error) => error,
+            let (index, answer) = match timeout_at(until.min(self.call.deadline), asked.next()).await {
+                Ok(Some(answered)) => answered,
+                Ok(None) => break,
+                Err(_) => continue,
             };
             let address = addresses.get(index).to_owned();
+            let error = match answer {
+                Ok((Outcome::Failure(failure), _)) if is_worth_repeating(&failure, left()) => failure.message,
+                Ok((outcome, channel)) => {
+                    *preferred.lock() = (index, Some(channel));
+                    let Outcome::Failure(failure) = outcome else { return Ok(outcome) };
+                    return Err(Error::from_failure(failure, self.is_uncertain()));
+                }
+                Err(OpenError::Unreachable(error)) => error,
+                Err(OpenError::Refused(failure)) => {
+                    refusal = Some(failure);
+                    continue;
+                }
+            };
             addresses.note_error(&address, error);
             unasked.push_back(index);
             failures += 1;
             if failures % addresses.len() == 0 {
                 sleep(ROUND_PAUSE).await;
             }
+        }
+        if let Some(refusal) = refusal.filter(|_| !self.is_uncertain()) {
+            return Err(Error::from_failure(refusal, false));
         }
         drop(asked);
         for index in (0..addresses.len()).filter(|index| !unasked.contains(index)) {
@@ -128,29 +152,54 @@ impl<'a> PendingCall<'a> {
         self.call.has_effect && self.uncertain_copies.load(Relaxed) > 0
     }
 
-    async fn ask(&self, address: &str) -> Result<Outcome, String> {
-        let transport = self.settings.transport.clone();
-        let channel = channel(transport, address, TIMEOUTS).await.map_err(|error| with_causes(&error))?;
-        link::check_cell(channel.clone(), &self.settings.token, &self.settings.cell).await?;
+    async fn connect(&self, address: &str) -> Result<Channel, OpenError> {
+        let Settings { transport, token, cell, .. } = self.settings;
+        let channel = channel(transport.clone(), address, TIMEOUTS)
+            .await
+            .map_err(|error| link::unconnected(&error, true))?;
+        link::check_cell(channel.clone(), token, cell).await?;
+        Ok(channel)
+    }
+
+    async fn ask(&self, address: &str, kept: Option<Channel>) -> Result<(Outcome, Channel), OpenError> {
+        let channel = match kept {
+            Some(channel) => channel,
+            None => self.connect(address).await?,
+        };
         let left = self.call.deadline.saturating_duration_since(Instant::now());
         let request = self.settings.token.sign(v1::CallRequest {
             idempotency_key: self.key.clone(),
             deadline_ms: deadline_for_cell(left),
             operation: Some(self.call.operation.clone()),
         });
-        let mut request = request.await?;
+        let mut request = request.await.map_err(OpenError::Unreachable)?;
         if let Some(trace) = self.call.trace
             && let Ok(value) = MetadataValue::try_from(trace.to_string())
         {
             request.metadata_mut().insert("traceparent", value);
         }
         self.uncertain_copies.fetch_add(1, Relaxed);
-        let reply = link::client(channel).call(request).await.map_err(|status| link::describe(&status))?;
+        let reply = link::client(channel.clone()).call(request).await.map_err(|status| {
+            if link::was_not_taken(&status) {
+                self.uncertain_copies.fetch_sub(1, Relaxed);
+            }
+            link::unanswered(&status, true)
+        })?;
         let outcome = reply.into_inner().outcome.and_then(|outcome| outcome.outcome);
-        let outcome = outcome.ok_or_else(|| "an empty answer".to_owned())?;
+        let outcome = outcome.ok_or_else(|| OpenError::Unreachable("an empty answer".to_owned()))?;
         if !matches!(&outcome, Outcome::Failure(failure) if failure.may_have_been_done) {
             self.uncertain_copies.fetch_sub(1, Relaxed);
         }
-        Ok(outcome)
+        match outcome {
+            Outcome::Failure(failure) if failure.code() == Code::Unauthenticated => {
+                Err(OpenError::Refused(failure))
+            }
+            outcome => Ok((outcome, channel)),
+        }
     }
+}
+
+fn is_worth_repeating(failure: &v1::Failure, left: Duration) -> bool {
+    is_transient(failure.code())
+        && Duration::from_millis(failure.retry_after_ms.into()) < left.max(ROUND_PAUSE)
 }

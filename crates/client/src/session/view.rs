@@ -8,6 +8,7 @@ use tonic::transport::Channel;
 pub(crate) struct SessionView {
     pub(crate) session: u64,
     pub(crate) cell: String,
+    pub(crate) cell_version: u32,
     /// Whether the cell has announced that it knows other cells.
     pub(crate) has_map: bool,
     pub(crate) replica: u64,

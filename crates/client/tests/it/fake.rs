@@ -580,6 +580,7 @@ impl Stream {
             history,
             revision,
             went_back,
+            cell_version: 0,
         }
     }
 

@@ -243,3 +243,26 @@ async fn a_lock_is_opened_to_write() {
     });
     assert_eq!(modes.collect::<Vec<_>>(), [(false, true), (true, true)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_comes_with_its_handle_is_not_trusted_after_a_new_connection() {
+    for (act, acquires) in [(Act::Answer, 0), (Act::DoAndBreak, 1)] {
+        let (cell, client) = connected().await;
+        cell.act(|world| world.acquires_when_opening = true);
+        cell.behave(client.session().unwrap().replica, |replica| replica.acts.push_back(act));
+        let lock = client.lock("/l").at_once().await.unwrap();
+        sleep(Duration::from_millis(10)).await;
+        assert!(lock.is_held() && holders_and_waiters(&cell) == 1);
+        assert_eq!(count(&cell, |operation| matches!(operation, Op::Acquire(_))), acquires);
+    }
+}
+
+/// Guarantee S-2: the lease of a repeated opening may have begun with the first.
+#[tokio::test(start_paused = true)]
+async fn only_the_first_request_with_a_nonce_says_so() {
+    let cell = Cell::start(1).await;
+    cell.behave(1, |replica| replica.opens.push_back(Open::AcceptAndBreak));
+    let _client = cell.client().connect().await.unwrap();
+    let tries: Vec<_> = cell.state().opened.iter().map(|(_, open)| open.first_try).collect();
+    assert_eq!(tries, [true, false]);
+}

@@ -35,6 +35,8 @@ pub(crate) struct Handle {
 /// Files, each with a lock and the lock's queue.
 #[derive(Default)]
 pub(crate) struct World {
+    /// Older cells ignore `try_acquire`.
+    pub(crate) acquires_when_opening: bool,
     pub(crate) nodes: BTreeMap<String, Node>,
     pub(crate) handles: BTreeMap<u64, Handle>,
     last_handle: u64,
@@ -320,7 +322,15 @@ impl World {
             _ => {}
         }
         let handle = self.open(session, &open.path);
-        Outcome::NodeOpened(v1::NodeOpened { handle, instance: self.nodes[&open.path].instance, created })
+        if open.try_acquire && self.acquires_when_opening {
+            self.acquire(handle, open.shared, false);
+        }
+        Outcome::NodeOpened(v1::NodeOpened {
+            handle,
+            instance: self.nodes[&open.path].instance,
+            created,
+            lock_generation: self.state(handle).lock_generation,
+        })
     }
 
     fn write(&mut self, on: &v1::OnHandle) -> Outcome {

@@ -123,6 +123,8 @@ impl<'a> Collector<'a> {
             Command::OpenNode(open) => {
                 if let Some(creation) = &open.create {
                     self.touch(&open.path, creation.acl.is_some() || creation.ephemeral);
+                } else if open.acquires().is_some() {
+                    self.touch(&open.path, false);
                 }
             }
             Command::OnHandle(OnHandle { handle, verb }) => {

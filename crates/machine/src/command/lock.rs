@@ -152,7 +152,7 @@ impl State {
         })
     }
 
-    fn holders_and_waiters(&self, instance: u64) -> (u64, u64) {
+    pub(crate) fn holders_and_waiters(&self, instance: u64) -> (u64, u64) {
         let lock = self.locks.table.get(&instance);
         lock.map_or((0, 0), |lock| (lock.holders.len() as u64, lock.waiters.len() as u64))
     }

@@ -182,7 +182,7 @@ impl Observer {
         let mut records = Vec::new();
         for observed in all {
             match outcomes.as_ref().map(|outcomes| outcomes.list.get(observed.place)) {
-                Ok(Some(Ok(answer))) => records.extend(self.succeeded(observed, answer)),
+                Ok(Some(Ok(answer))) => self.succeeded(observed, answer, &mut records),
                 Ok(Some(Err(refusal))) => observed.fail(|| translate::refused(refusal)),
                 Ok(None) => {}
                 Err(error) => observed.fail(|| translate::propose_failure(error)),
@@ -191,17 +191,30 @@ impl Observer {
         self.audit(records);
     }
 
-    /// Logs a change, and returns its record if there is an audit log.
-    fn succeeded(&self, observed: Observed, answer: &Answer) -> Option<Record> {
+    /// Logs a change, and adds its record if there is an audit log. An opening that has acquired the lock counts as two changes.
+    fn succeeded(&self, observed: Observed, answer: &Answer, records: &mut Vec<Record>) {
         let Observed { sender, call, mut change, otherwise, .. } = observed;
+        let mut acquired = None;
         match answer {
             Answer::Txn { held: false, .. } => change.parts = otherwise,
+            Answer::Txn { answers, .. } => {
+                if let [Answer::NodeOpened { handle, .. }, _] = answers[..] {
+                    change.handle = Some(handle.0);
+                    let (path, handle) = (change.path.clone(), change.handle);
+                    acquired = Some(Change { operation: "acquire", path, handle, ..Change::default() });
+                }
+            }
             Answer::NodeOpened { handle, .. } => change.handle = Some(handle.0),
             _ => {}
         }
         let revision = revision(answer);
-        log(&sender, &change, revision, "OK");
-        self.audit.is_some().then(|| Record { unix_ms: self.clock.now_ms(), sender, call, change, revision })
+        for change in [change].into_iter().chain(acquired) {
+            log(&sender, &change, revision, "OK");
+            if self.audit.is_some() {
+                let (unix_ms, sender) = (self.clock.now_ms(), Arc::clone(&sender));
+                records.push(Record { unix_ms, sender, call, change, revision });
+            }
+        }
     }
 
     fn audit(&self, records: impl IntoIterator<Item = Record>) {

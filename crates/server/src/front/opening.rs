@@ -7,12 +7,12 @@ use bramah_machine::internal::is_revoked;
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{
     Answer, Command, EndSession, ExpireSession, Identity, MAX_LEASE_MS, MIN_LEASE_MS, OpenSession, Outcome,
-    Principal, Refusal, Request, SECRET_BYTES, Session, SessionId,
+    Principal, Refusal, Request, SECRET_BYTES, Session, SessionId, State,
 };
 use bramah_wire::limits::{MAX_LEASE, MIN_LEASE};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::{Code, Reason};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::members::{leader, members};
 use super::translate;
@@ -20,6 +20,10 @@ use crate::identity::authenticator::same_secret;
 
 /// The lease of a session if the client does not request one (Chubby §2.8).
 const DEFAULT_LEASE_MS: u32 = 12_000;
+
+/// An opening is prompt if it takes at most this part of the lease, and at most this long.
+const PROMPT_SHARE: u32 = 8;
+const PROMPT_LIMIT: Duration = Duration::from_secs(1);
 
 /// How long the end of a session may take. It waits for the caches of its ephemeral nodes, even if the client does not.
 pub(crate) const END_LIMIT: Duration = Duration::from_secs(10);
@@ -59,20 +63,27 @@ pub(crate) async fn open(
         expire(cell, id, deadline).await?;
         return Err(expired(cell, id));
     }
-    let id = match open.session {
-        0 => start(cell, open, &credentials, deadline).await?,
-        id => SessionId(id),
-    };
-    let (lease_ms, granted_ms) = resume(cell, id, &credentials, deadline).await?;
-    // The renewal has passed a barrier.
-    let (history, revision, timelines) =
-        cell.read(|state| (state.history().id, Some(state.revision()), state.timelines().clone()));
+    let (began, is_new) = (Instant::now(), open.session == 0);
+    let id = if is_new { start(cell, open, &credentials, deadline).await? } else { SessionId(open.session) };
+    let lease_ms = lease_ms_of(open);
+    let prompt = began + (Duration::from_millis(lease_ms.into()) / PROMPT_SHARE).min(PROMPT_LIMIT);
+    // A new lease began after the client sent its request. Only one of which much has passed needs a renewal.
+    let (lease_ms, granted_ms) =
+        match is_new && open.first_try && arrives(cell, id, &credentials, prompt).await {
+            true => (lease_ms, lease_ms),
+            false => resume(cell, id, &credentials, deadline).await?,
+        };
+    // Either way, this replica has applied all that was acknowledged before the request.
+    let (history, revision, timelines, cell_version) = cell.read(|state| {
+        (state.history().id, Some(state.revision()), state.timelines().clone(), state.version())
+    });
     let opened = v1::Opened {
         session: id.0,
         lease_ms,
         cell: cell.name().to_owned(),
         replica: cell.replica(),
         members: members(cell),
+        cell_version,
         history: if planted::is(Bug::HistoryNotReported) { 0 } else { history },
         revision: revision.filter(|_| !planted::is(Bug::RollbackUnnoticed)),
         went_back: timelines.have_lost(open.seen_timeline, open.seen_revision)
@@ -86,6 +97,22 @@ pub(crate) async fn open(
         ..v1::SessionReply::default()
     };
     Ok((id, head))
+}
+
+/// Whether this replica applies the opening of the session before `until`.
+async fn arrives(cell: &Cell, id: SessionId, credentials: &Credentials<'_>, until: Instant) -> bool {
+    let is_here = |state: &State| state.session(id).is_some_and(|it| credentials.check(id, it).is_ok());
+    let mut applied = cell.applied_index();
+    while !cell.read(is_here) {
+        if !matches!(timeout_at(until, applied.changed()).await, Ok(Ok(()))) {
+            return false;
+        }
+    }
+    Instant::now() < until
+}
+
+fn lease_ms_of(open: &v1::OpenSession) -> u32 {
+    if open.lease_ms == 0 { DEFAULT_LEASE_MS } else { open.lease_ms }
 }
 
 fn wants_nonce(open: &v1::OpenSession) -> &'static str {
@@ -102,7 +129,7 @@ pub(crate) async fn start(
     credentials: &Credentials<'_>,
     deadline: Instant,
 ) -> Result<SessionId, v1::Failure> {
-    let lease_ms = if open.lease_ms == 0 { DEFAULT_LEASE_MS } else { open.lease_ms };
+    let lease_ms = lease_ms_of(open);
     let request = Request {
         identity: translate::session_identity(credentials.principal.clone(), &credentials.secret),
         command: Command::OpenSession(OpenSession {

@@ -12,6 +12,7 @@ mod linear_large;
 mod liveness;
 mod locks;
 mod mirrors;
+mod round_trips;
 mod sessions;
 mod storms;
 mod story;

@@ -301,6 +301,9 @@ pub struct OpenSession {
     pub seen_revision: u64,
     #[prost(fixed64, tag = "9")]
     pub seen_timeline: u64,
+    /// The nonce has never been sent before. The lease then cannot be older than this request, which saves a renewal.
+    #[prost(bool, tag = "10")]
+    pub first_try: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SessionCall {
@@ -380,6 +383,9 @@ pub struct Opened {
     /// The cell has lost `open.seen_revision`, although it may have passed that number again.
     #[prost(bool, tag = "8")]
     pub went_back: bool,
+    /// The version of the cell's rules. Older replicas leave it out.
+    #[prost(uint32, tag = "9")]
+    pub cell_version: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Leader {
@@ -613,6 +619,12 @@ pub struct OpenNode {
     /// A handle of this session on a directory above the node. The call is refused if that directory was deleted. 0: none.
     #[prost(uint64, tag = "5")]
     pub within: u64,
+    /// Also acquires the lock, if it is free. This has no effect with `within`, or before cell version 6.
+    #[prost(bool, tag = "6")]
+    pub try_acquire: bool,
+    /// The mode for `try_acquire`.
+    #[prost(bool, tag = "7")]
+    pub shared: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Creation {
@@ -987,6 +999,9 @@ pub struct NodeOpened {
     pub instance: u64,
     #[prost(bool, tag = "3")]
     pub created: bool,
+    /// The generation of the lock if `try_acquire` has got it; otherwise 0.
+    #[prost(uint64, tag = "4")]
+    pub lock_generation: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LockState {

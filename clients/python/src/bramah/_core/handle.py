@@ -143,6 +143,7 @@ class Handle:
 async def open_handle(session: Session, request: pb.OpenNode, changes: Changes, timeout: float) -> Handle:
     """Opens a node. If the caller gives up, a handle that the cell opens later is closed."""
     opened: list[Handle] = []
+    misses = session.misses
 
     def adopt(result: Result) -> None:
         if isinstance(result, pb.Outcome):
@@ -154,5 +155,12 @@ async def open_handle(session: Session, request: pb.OpenNode, changes: Changes, 
         for handle in opened:
             handle.close()
 
-    await session.call(pb.Operation(open_node=request), timeout, adopt=adopt, undo=undo)
-    return opened[0]
+    outcome = await session.call(pb.Operation(open_node=request), timeout, adopt=adopt, undo=undo)
+    handle, generation = opened[0], outcome.node_opened.lock_generation
+    if generation and misses != session.misses:  # The lock that came with the handle may be lost already.
+        handle.close()
+        await changes.until(lambda: handle.close_result, timeout)
+        request.try_acquire = False
+        return await open_handle(session, request, changes, timeout)
+    handle.lock_generation = generation or None
+    return handle

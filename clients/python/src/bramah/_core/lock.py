@@ -97,6 +97,7 @@ class Acquisition(Resource):
             self.close_handles()  # The directory was mounted just after it was opened.
 
     async def _attempt(self) -> None:
+        self._request.try_acquire, self._request.shared = True, self._shared
         await self.open()
         await self.acquire(self._timeout)
 
@@ -116,7 +117,8 @@ class Acquisition(Resource):
         limit = asyncio.timeout(timeout if wait else self._router.local.options.timeout)
         request = pb.Acquire(handle=handle.number, shared=self._shared, wait=wait)
         # A reconnection must not use up a short limit, or a free lock would seem to be held.
-        for _ in range(_FIRST_ASKS):
+        resyncs = handle.resyncs
+        for _ in range(_FIRST_ASKS if handle.lock_generation is None else 0):
             resyncs = await self._ask(handle, request, None)
             if resyncs == handle.resyncs:
                 break

@@ -79,6 +79,9 @@ class Session:
         self._history: int | None = None
         self._last_address = ""
         self._nonce = secrets.token_bytes(16)
+        self._sent_nonce = b""
+        # How often the loss of a lock may have gone unnoticed, because its handle was not known yet.
+        self.misses = 0
         self._calls = Calls()
         self._watches = Watches()
         self._addresses = Addresses(options.addresses, fixed=options.fixed_addresses)
@@ -354,6 +357,7 @@ class Session:
 
     async def _open_on(self, stream: Stream, timeout: float) -> None:
         request, deadline = self._open_request(), time.monotonic() + timeout
+        request.first_try, self._sent_nonce = request.nonce != self._sent_nonce, request.nonce
         first = await stream.open(request, timeout)
         if first.HasField("ended"):
             error = from_failure(first.ended)
@@ -509,7 +513,10 @@ class Session:
             elif reply.HasField("opened"):  # A cell that was rolled back has closed handles again.
                 close = pb.Operation(close_handles=pb.CloseHandles(handles=[state.handle]))
                 self._calls.submit(Call(close, lambda _: None, bound=True))
+            elif state.place in (pb.HandleState.LOST, pb.HandleState.CLOSED):
+                self.misses += 1
         if reply.all_handles or reply.HasField("opened"):
+            self.misses += 1
             listed = {state.handle: state for state in reply.handles}
             for number, handle in list(self.handles.items()):
                 handle.resync(listed.get(number))

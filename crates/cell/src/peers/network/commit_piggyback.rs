@@ -2,8 +2,8 @@
 //!
 //! The message with the next entry can also tell that the one before is committed. If many requests share an
 //! entry, the next entry follows soon. The news of the commit then waits for it, a moment at most. This saves
-//! a message to each member, and its answer. A member whose clients read meanwhile is not delayed: its read
-//! index ends the wait.
+//! a message to each member, and its answer. A member whose clients wait for the news is not delayed: a read
+//! index ends the wait, and so does an entry with forwarded requests that no other follows at once.
 //!
 //! A member without clients says so in its answers. The news then waits for the next entry after a lone request, too.
 //!
@@ -27,7 +27,7 @@ use crate::consensus::TypeConfig;
 use crate::storage::log::LogProgress;
 
 /// After an entry with this many requests, the next one follows soon.
-const MANY_REQUESTS: usize = 8;
+pub(crate) const MANY_REQUESTS: usize = 8;
 
 /// How long the news of a commit waits for an entry. The runtime's clock ticks in milliseconds, so it may be
 /// one more.
@@ -68,7 +68,7 @@ struct Told {
 /// Passes the messages of `input` on at the right times. `input` makes each message only when it is asked for
 /// one, and then includes everything that there is to send. The stream ends when nobody reads the answers any
 /// more, because a message taken from `input` after that would be missing in the next stream. `awaited` is
-/// the highest index that a read at a follower waits for.
+/// the highest index that a caller at a follower waits for.
 pub(super) fn piggyback_commits<S>(
     input: S,
     reached: watch::Receiver<LogProgress>,

@@ -419,6 +419,11 @@ impl Log {
         self.shared.until(|tail| !tail.is_congested(self.shared.options.queue_bytes)).await;
     }
 
+    /// Whether nothing waits for the disk.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.shared.tail.lock().waiting.since().is_none()
+    }
+
     /// How long the oldest unwritten data has been waiting for the disk.
     pub fn longest_wait(&self) -> Duration {
         self.shared.tail.lock().waiting.since().map_or(Duration::ZERO, |since| since.elapsed())

@@ -186,11 +186,12 @@ impl Session {
             give_up: false,
             seen_revision,
             seen_timeline,
+            first_try: false,
         }
     }
 
     fn start_attempt(&mut self, address: String, purpose: Purpose) {
-        let request = self.open_request();
+        let request = v1::OpenSession { first_try: self.identity.begin_try(), ..self.open_request() };
         let (pool, token) = (self.settings.pool.clone(), self.settings.token.clone());
         let revision = request.seen_revision;
         let link = Box::pin(link::open(pool, token, address.clone(), request));
@@ -291,6 +292,7 @@ impl Session {
         *self.view.lock() = SessionView {
             session: opened.session,
             cell: opened.cell,
+            cell_version: opened.cell_version,
             has_map: false,
             replica: opened.replica,
             address: link.address.clone(),

@@ -17,11 +17,12 @@ pub(super) struct Identity {
     history: Option<u64>,
     /// The cell opens only one session for a nonce, however often the request comes.
     nonce: Bytes,
+    is_nonce_sent: bool,
 }
 
 impl Identity {
     pub(super) fn new(cell: String, random: &mut StdRng) -> Self {
-        Self { id: 0, cell, history: None, nonce: new_nonce(random) }
+        Self { id: 0, cell, history: None, nonce: new_nonce(random), is_nonce_sent: false }
     }
 
     /// The session's number; 0: no session.
@@ -35,6 +36,11 @@ impl Identity {
 
     pub(super) fn nonce(&self) -> Bytes {
         self.nonce.clone()
+    }
+
+    /// To be called for each request with the nonce. Returns whether it is the first.
+    pub(super) fn begin_try(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_nonce_sent, true)
     }
 
     /// Refuses a session that the client did not ask for. Older replicas do not check the name of the cell.
@@ -60,7 +66,7 @@ impl Identity {
     /// To be called when the session is over. The next one needs another nonce.
     pub(super) fn clear(&mut self, random: &mut StdRng) {
         self.id = 0;
-        self.nonce = new_nonce(random);
+        (self.nonce, self.is_nonce_sent) = (new_nonce(random), false);
     }
 }
 

@@ -11,7 +11,7 @@ mod reads;
 use std::time::Duration;
 
 use bramah_cell::Cell;
-use bramah_machine::internal::writes_map;
+use bramah_machine::internal::{LAPSE_VERSION, writes_map};
 use bramah_machine::{Command, HISTORY_VERSION, Identity, Principal, State};
 use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
 use bramah_wire::v1;
@@ -27,7 +27,14 @@ pub(crate) use reads::{Caller, read};
 
 /// Translates an operation for this cell, unless some of its members could not read the command.
 pub(crate) fn work_for(cell: &Cell, operation: Option<v1::Operation>) -> Result<Work, v1::Failure> {
-    let work = work(operation, cell.name())?;
+    let mut work = work(operation, cell.name())?;
+    if let Work::Write(Command::OpenNode(open), _) = &mut work
+        && open.acquires().is_some()
+        && cell.read(State::version) < LAPSE_VERSION
+    {
+        // The client acquires the lock with a call of its own.
+        open.within = None;
+    }
     if let Work::Write(Command::DeclareCache(_), _) = work {
         cell.read(State::check_caching).map_err(|refusal| refused(&refusal))?;
     }

@@ -245,13 +245,14 @@ impl Names<'_> {
 
     fn open_node(&self, o: v1::OpenNode) -> Translated<OpenNode> {
         let v1::Mode { read, write, change_acl } = o.mode.unwrap_or_default();
-        Ok(OpenNode {
+        let open = OpenNode {
             path: self.path(&o.path)?,
             mode: Mode { read, write, change_acl },
             create: o.create.map(creation).transpose()?,
             lock_delay_ms: o.lock_delay_ms,
             within: (o.within != 0).then_some(HandleId(o.within)),
-        })
+        };
+        Ok(if o.try_acquire { open.acquiring(o.shared) } else { open })
     }
 
     fn sequencer(&self, sequencer: Option<v1::Sequencer>) -> Translated<Sequencer> {

@@ -44,7 +44,7 @@ fn answered(answer: Answer) -> Reply {
         Answer::Counter { value, revision } => Reply::Counter(v1::CounterValue { value, revision }),
         Answer::Done => Reply::Done(v1::Done {}),
         Answer::NodeOpened { handle: HandleId(handle), instance, created } => {
-            Reply::NodeOpened(v1::NodeOpened { handle, instance, created })
+            Reply::NodeOpened(v1::NodeOpened { handle, instance, created, lock_generation: 0 })
         }
         Answer::LockAcquired { generation, shared } => {
             let state = v1::HandleState { lock_generation: generation, shared, ..at(Place::Holding) };
@@ -55,6 +55,18 @@ fn answered(answer: Answer) -> Reply {
         }
         Answer::LockApart => Reply::Lock(v1::LockState { state: Some(at(Place::Apart)), waiters: 0 }),
         Answer::Txn { held, answers } => {
+            if let [
+                Answer::NodeOpened { handle, instance, created },
+                Answer::LockAcquired { generation, .. },
+            ] = answers[..]
+            {
+                return Reply::NodeOpened(v1::NodeOpened {
+                    handle: handle.0,
+                    instance,
+                    created,
+                    lock_generation: generation,
+                });
+            }
             let done = |answer| v1::Outcome { outcome: Some(answered(answer)) };
             Reply::Txn(v1::TxnDone { held, outcomes: answers.into_iter().map(done).collect() })
         }

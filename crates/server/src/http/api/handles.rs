@@ -126,7 +126,14 @@ impl<'a> Handles<'a> {
         let mode =
             Some(v1::Mode { read: self.purpose == Purpose::EphemeralFile, write: true, change_acl: false });
         let path = self.path.as_str().to_owned();
-        self.step(Operation::OpenNode(v1::OpenNode { path, mode, create, lock_delay_ms, within: 0 })).await
+        self.step(Operation::OpenNode(v1::OpenNode {
+            path,
+            mode,
+            create,
+            lock_delay_ms,
+            ..v1::OpenNode::default()
+        }))
+        .await
     }
 
     pub(super) async fn close(&mut self, handles: &[HandleId]) -> Result<()> {
