@@ -9,11 +9,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use super::lan;
+use super::lan::Lan;
 use super::usage::Usage;
 use crate::ports::free_address;
 use crate::processes::{Output, Process};
-use crate::relay::Relay;
 
 pub(crate) const REPLICAS: usize = 3;
 
@@ -86,26 +85,22 @@ pub(crate) struct Cell<'a> {
     system: &'a dyn System,
     layout: Layout,
     processes: Vec<Option<Process>>,
-    /// Only on a [simulated network](lan).
-    relay: Option<Relay>,
+    lan: Option<Lan>,
 }
 
 impl<'a> Cell<'a> {
     /// Starts a new cell in `folder`, which must not exist, and waits until it is ready.
     pub(crate) fn start(system: &'a dyn System, folder: &Path) -> Result<Self> {
-        Self::start_behind(None, system, folder)
+        Self::start_on(false, system, folder)
     }
 
-    /// The same with [slower round trips and syncs](lan).
-    pub(super) fn start_on_lan(system: &'a dyn System, folder: &Path) -> Result<Self> {
-        Self::start_behind(Some(lan::relay()?), system, folder)
-    }
-
-    fn start_behind(mut relay: Option<Relay>, system: &'a dyn System, folder: &Path) -> Result<Self> {
+    /// The same, perhaps with [slower round trips and syncs](Lan).
+    pub(super) fn start_on(is_lan: bool, system: &'a dyn System, folder: &Path) -> Result<Self> {
         fs::create_dir_all(folder.parent().unwrap_or(folder))?;
         fs::create_dir(folder).with_context(|| format!("cannot create {}", folder.display()))?;
-        let layout = Layout { folder: folder.to_path_buf(), members: free_members(relay.as_mut())? };
-        let mut cell = Cell { system, layout, processes: Vec::new(), relay };
+        let mut lan = is_lan.then(|| Lan::new(folder)).transpose()?;
+        let layout = Layout { folder: folder.to_path_buf(), members: free_members(lan.as_mut())? };
+        let mut cell = Cell { system, layout, processes: Vec::new(), lan };
         for replica in 0..REPLICAS {
             let process = cell.launch(replica)?;
             cell.processes.push(Some(process));
@@ -116,7 +111,7 @@ impl<'a> Cell<'a> {
 
     fn launch(&self, replica: usize) -> Result<Process> {
         let server = self.system.server(&self.layout, replica);
-        let server = if self.relay.is_some() { lan::with_slow_syncs(&server) } else { server };
+        let server = self.lan.as_ref().map(|lan| lan.with_slow_syncs(&server)).unwrap_or(server);
         Process::start(server, &self.layout.log(replica), Output::Log)
     }
 
@@ -254,12 +249,12 @@ fn last_lines(file: &Path, count: usize) -> String {
     format!("\n{}:\n  {last}", file.file_name().unwrap_or_default().to_string_lossy())
 }
 
-fn free_members(mut relay: Option<&mut Relay>) -> Result<Vec<Member>> {
+fn free_members(mut lan: Option<&mut Lan>) -> Result<Vec<Member>> {
     let member = |_| {
         let mut member = Member::at(free_address()?)?;
-        if let Some(relay) = &mut relay {
-            member.clients = relay.forward_to(&member.clients_listen)?;
-            member.peers = relay.forward_to(&member.peers_listen)?;
+        if let Some(lan) = &mut lan {
+            member.clients = lan.forward_to(&member.clients_listen)?;
+            member.peers = lan.forward_to(&member.peers_listen)?;
         }
         Ok(member)
     };

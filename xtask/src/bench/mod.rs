@@ -2,13 +2,13 @@
 //! the same load.
 
 mod usage;
-mod debian;
 mod lan;
 pub(crate) mod cell;
 mod load;
 mod failover;
 mod picture;
 mod report;
+mod debian;
 pub(crate) mod bramah;
 mod etcd;
 mod proxy;
@@ -183,8 +183,8 @@ impl Plan {
         let title = format!("turn {turn} of {}, {name}", self.turns);
         let is_on_lan = |load: &Load| load.suite == Suite::Lan;
         for loads in self.loads.chunk_by(|one, next| is_on_lan(one) == is_on_lan(next)) {
-            let start = if is_on_lan(&loads[0]) { Cell::start_on_lan } else { Cell::start };
-            let cell = start(system, &scratch.folder.join(format!("{name}-{turn}")))?;
+            let folder = scratch.folder.join(format!("{name}-{turn}"));
+            let cell = Cell::start_on(is_on_lan(&loads[0]), system, &folder)?;
             for load in loads {
                 thread::sleep(PAUSE);
                 let measured = match load.suite {
