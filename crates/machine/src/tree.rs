@@ -96,7 +96,7 @@ impl Tree {
         // All missing nodes have the same existing directories above them.
         let mut usage = Usage::of(&kind);
         usage.nodes += missing.len() as u64;
-        let claim = self.claim(&path, properties.coordinates);
+        let claim = self.claims()(&path, properties.coordinates);
         self.quotas.check(missing.first().unwrap_or(&path), claim, Usage::default(), usage)?;
         for directory in missing {
             self.insert(
@@ -113,8 +113,9 @@ impl Tree {
     }
 
     /// `None` before cell version 6.
-    pub(crate) fn claim(&self, path: &Path, coordinates: bool) -> Option<Claim> {
-        self.deleted_lock_generation.map(|_| Claim::of(path, coordinates))
+    pub(crate) fn claims(&self) -> impl Fn(&Path, bool) -> Option<Claim> + use<> {
+        let has_claims = self.deleted_lock_generation.is_some();
+        move |path, coordinates| has_claims.then(|| Claim::of(path, coordinates))
     }
 
     /// The nearest existing ancestor, and the missing ones below it, outermost first.

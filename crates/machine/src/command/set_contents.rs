@@ -30,11 +30,7 @@ pub struct SetContents {
 
 impl SetContents {
     pub(crate) fn apply(self, state: &mut State, events: &mut Vec<Event>) -> Outcome {
-        // An elected leader must be able to write its name.
-        let coordinates = state.lock(&self.path).is_some()
-            || state.node(&self.path).is_some_and(|node| node.ephemeral.is_some());
-        let tree = &mut state.tree;
-        let claim = tree.claim(&self.path, coordinates);
+        let (claim_for, tree) = (state.tree.claims(), &mut state.tree);
         if self.contents.len() > MAX_CONTENTS_BYTES {
             return Err(Refusal::TooLarge {
                 path: self.path,
@@ -46,6 +42,9 @@ impl SetContents {
             return self.create(tree, events);
         };
         self.check(node)?;
+        // An elected leader must be able to write its name.
+        let coordinates = node.ephemeral.is_some() || state.locks.table.contains_key(&node.instance);
+        let claim = claim_for(&self.path, coordinates);
         let kind = Kind::File(self.contents.into());
         let (before, after) = (Usage::of(&node.kind), Usage::of(&kind));
         tree.quotas.check(&self.path, claim, before, after)?;
