@@ -21,8 +21,9 @@ use super::fastest::FastestRound;
 /// entry. The runtime's clock ticks in milliseconds, so a wait may last one more.
 const GATHER_LIMIT: Duration = Duration::from_millis(1);
 
-/// How long a request that can only join the queue of a lock waits for the release that usually follows, to share its entry.
-const QUEUEING_LIMIT: Duration = Duration::from_millis(2);
+/// A request that can only join the queue of a lock waits for the next release, to share its entry. It may have just missed one, so
+/// it waits as long as two entries take, within these limits.
+const QUEUEING_LIMITS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(200));
 
 /// How often to look whether the log has become idle.
 const IDLE_CHECK: Duration = Duration::from_millis(1);
@@ -44,14 +45,15 @@ pub(crate) struct BatchScheduler {
     /// When to decide again about the requests that wait now.
     due_at: Option<Instant>,
     newest_sent: Instant,
+    last_round: Duration,
     fastest: FastestRound,
 }
 
 impl BatchScheduler {
     /// Allows at most `max_entries` under way at once.
     pub(crate) fn new(max_entries: usize) -> Self {
-        let (newest_sent, fastest) = (Instant::now(), FastestRound::default());
-        Self { max_entries, newest: 0, gather_until: None, due_at: None, newest_sent, fastest }
+        let (newest_sent, last_round, fastest) = (Instant::now(), Duration::ZERO, FastestRound::default());
+        Self { max_entries, newest: 0, gather_until: None, due_at: None, newest_sent, last_round, fastest }
     }
 
     /// Whether an entry with the `waiting` requests should be proposed now. If not, ask again when more
@@ -79,7 +81,7 @@ impl BatchScheduler {
 
     /// Whether requests that can only join queues, and have waited since then, need an entry of their own.
     pub(super) fn is_queueing_due(&mut self, since: Instant) -> bool {
-        self.has_waited_until(since + QUEUEING_LIMIT)
+        self.has_waited_until(since + (self.last_round * 2).clamp(QUEUEING_LIMITS.0, QUEUEING_LIMITS.1))
     }
 
     fn has_waited_until(&mut self, until: Instant) -> bool {
@@ -93,9 +95,10 @@ impl BatchScheduler {
         self.newest_sent = Instant::now();
     }
 
-    /// Notes how long an entry took from its proposal to its outcomes, apart from a sync.
-    pub(super) fn record_round(&self, took: Duration) {
-        self.fastest.record(took);
+    /// Notes how long an entry took from its proposal to its outcomes, and how long a sync takes.
+    pub(super) fn record_round(&mut self, took: Duration, sync: Duration) {
+        self.last_round = took;
+        self.fastest.record(took.saturating_sub(sync));
     }
 
     /// Notes that the callers of an entry have their answers.

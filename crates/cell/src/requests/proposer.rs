@@ -387,7 +387,7 @@ impl Proposer {
         self.scheduler.entry_settled();
         match result {
             Ok((index, outcomes, took)) => {
-                self.scheduler.record_round(took.saturating_sub(self.log.sync_time()));
+                self.scheduler.record_round(took, self.log.sync_time());
                 self.record_spans(index, &batch);
                 let mut submissions = batch.iter().filter_map(|(_, submission)| submission.as_ref());
                 let is_awaited = outcomes.len() >= MANY_REQUESTS && submissions.any(Submission::is_forwarded);

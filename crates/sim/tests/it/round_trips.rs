@@ -169,21 +169,25 @@ fn a_call_among_others_takes_little_more_than_one_round_trip() {
 
 #[test]
 fn a_contended_lock_changes_hands_with_one_entry() {
-    let entries = Lab::start(Raised::Client).run(true, |builder, leader| async move {
-        let (builder, leader) = (&builder, &leader);
-        let contender = || async move {
-            let handle = builder.clone().connect().await.unwrap().open("/l").write().create().await.unwrap();
-            let mut indexes = Vec::new();
-            for _ in 0..12 {
-                handle.acquire(LockMode::Exclusive).await.unwrap();
-                indexes.push(leader.status().applied_index);
-                // So that the release comes just after the former holder has asked again.
-                sleep(Duration::from_millis(1)).await;
-                handle.release().await.unwrap();
-            }
-            indexes[11] - indexes[1]
-        };
-        join_all((0..4).map(|_| contender())).await[0]
-    });
-    assert!(entries <= 44, "{entries} entries for 40 hand-overs");
+    // The former holder asks again just before the next release, or just after it.
+    for (raised, holds_ms, pauses_ms) in [(Raised::Client, 1, 0), (Raised::Syncs, 0, 10)] {
+        let entries = Lab::start(raised).run(true, |builder, leader| async move {
+            let (builder, leader) = (&builder, &leader);
+            let contender = || async move {
+                let client = builder.clone().connect().await.unwrap();
+                let handle = client.open("/l").write().create().await.unwrap();
+                let mut indexes = Vec::new();
+                for _ in 0..12 {
+                    handle.acquire(LockMode::Exclusive).await.unwrap();
+                    indexes.push(leader.status().applied_index);
+                    sleep(Duration::from_millis(holds_ms)).await;
+                    handle.release().await.unwrap();
+                    sleep(Duration::from_millis(pauses_ms)).await;
+                }
+                indexes[11] - indexes[1]
+            };
+            join_all((0..4).map(|_| contender())).await[0]
+        });
+        assert!(entries <= 44, "{entries} entries for 40 hand-overs, with pauses of {pauses_ms} ms");
+    }
 }
