@@ -70,7 +70,7 @@ pub async fn client_for_lock(
     // lease has run out, and the supervisor counts from then.
     let builder = builder(shared, &name).lease(lease).confirm_revocation_on_close();
     // A command cannot be paused, so jeopardy ends it.
-    explained(shared, builder.renew_early().connect().await).await
+    explained(shared, builder.renew_early().close_patiently().connect().await).await
 }
 
 /// The same, with a session that ends after this lease without a message from the client; zero: the default

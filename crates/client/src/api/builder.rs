@@ -83,6 +83,7 @@ pub struct ClientBuilder {
     cell: String,
     confirms_on_close: bool,
     renews_early: bool,
+    closes_patiently: bool,
     name: String,
     lease: Duration,
     grace: Duration,
@@ -103,6 +104,7 @@ impl Default for ClientBuilder {
             cell: String::new(),
             confirms_on_close: false,
             renews_early: false,
+            closes_patiently: false,
             name: String::new(),
             lease: Duration::ZERO,
             grace: GRACE,
@@ -153,6 +155,13 @@ impl ClientBuilder {
     /// the client lets them pass on as soon as it has reported them as lost.
     pub fn confirm_revocation_on_close(mut self) -> Self {
         self.confirms_on_close = true;
+        self
+    }
+
+    /// Lets [`Client::close`] try for the client's deadline longer to end a session that holds a lock. The lock would
+    /// otherwise stay held until the lease has run out.
+    pub fn close_patiently(mut self) -> Self {
+        self.closes_patiently = true;
         self
     }
 
@@ -273,6 +282,7 @@ impl ClientBuilder {
             cell: self.cell,
             confirms_on_close: self.confirms_on_close,
             renews_early: self.renews_early,
+            close_patience: if self.closes_patiently { self.deadline } else { Duration::ZERO },
             route: self.route,
             name: self.name,
             lease_ms: u32::try_from(self.lease.as_millis()).unwrap_or(u32::MAX),

@@ -82,7 +82,7 @@ impl Shared {
     /// Waits for the task of a session whose queue is closed.
     pub(crate) async fn ended(&self) {
         // Nothing is ever sent. The task drops the sender when it ends.
-        let _ = timeout(CLOSE_TIMEOUT, self.done.clone().changed()).await;
+        let _ = timeout(CLOSE_TIMEOUT + self.settings.close_patience, self.done.clone().changed()).await;
     }
 }
 
@@ -248,7 +248,8 @@ impl Client {
     }
 
     /// Ends the session for all clones, and waits up to 2.5 s for it to end. Calls in flight get one second
-    /// to finish. Later calls fail with [`Error::Closed`].
+    /// to finish. Later calls fail with [`Error::Closed`]. The end releases the session's locks, so the client
+    /// connects to another replica for that if it must.
     ///
     /// If an item is being taken from a [queue](Client::queue) or put back, this first waits for that to
     /// finish, so that the item is not lost. It waits for up to the client's deadline or one second,

@@ -7,7 +7,7 @@ use bramah_wire::v1;
 use bramah_wire::v1::handle_state::Place;
 use parking_lot::Mutex;
 
-use super::lock_state::{Ended, FollowUp, LockState, LostReason};
+use super::lock_state::{Ended, FollowUp, LockPhase, LockState, LostReason};
 
 /// The open handles, by number.
 #[derive(Default)]
@@ -53,6 +53,10 @@ impl Handles {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.lock().open.is_empty()
+    }
+
+    pub(crate) fn hold_a_lock(&self) -> bool {
+        self.0.lock().open.values().any(|it| matches!(it.now().phase, LockPhase::Holding { .. }))
     }
 
     /// A lock that comes with a new handle can be trusted only if this has not changed since the handle was asked for.

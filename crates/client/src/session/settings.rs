@@ -44,6 +44,8 @@ pub(crate) struct Settings {
     /// Whether a revocation is confirmed only when the client closes, and a lost lock only when its handle does.
     pub(crate) confirms_on_close: bool,
     pub(crate) renews_early: bool,
+    /// How much longer than usual a closing client tries to end a session that holds a lock.
+    pub(crate) close_patience: Duration,
     pub(crate) token: Token,
     pub(crate) transport: Arc<dyn Transport>,
     /// Whether the transport encrypts.

@@ -266,3 +266,44 @@ async fn only_the_first_request_with_a_nonce_says_so() {
     let tries: Vec<_> = cell.state().opened.iter().map(|(_, open)| open.first_try).collect();
     assert_eq!(tries, [true, false]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_closing_holder_ends_its_session_at_another_replica() {
+    for pause_ms in [0, 1, 50] {
+        let (cell, client) = connected().await;
+        let _lock = client.lock("/l").await.unwrap();
+        cell.kill(client.session().unwrap().replica);
+        if pause_ms > 0 {
+            sleep(Duration::from_millis(pause_ms)).await;
+        }
+        client.close().await;
+        assert_eq!(cell.sessions(), 0, "{pause_ms} ms after the kill");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_patient_holder_waits_out_an_outage_to_end_its_session() {
+    for (is_patient, holds, outage_s, ends, most_s) in [
+        (true, true, 4, true, 8),
+        (true, true, 60, false, 13),
+        (false, true, 4, false, 3),
+        (true, false, 4, false, 3),
+    ] {
+        let cell = Cell::start(1).await;
+        let builder = cell.client().deadline(Duration::from_secs(10));
+        let client = if is_patient { builder.close_patiently() } else { builder }.connect().await.unwrap();
+        let _lock = if holds { Some(client.lock("/l").await.unwrap()) } else { None };
+        cell.behave(1, |replica| replica.stopped = true);
+        let (began, stopped) = (Instant::now(), cell.clone());
+        tokio::spawn(async move {
+            sleep(Duration::from_secs(outage_s)).await;
+            stopped.behave(1, |replica| replica.stopped = false);
+        });
+        client.close().await;
+        let took = began.elapsed();
+        assert!(
+            (cell.sessions() == 0) == ends && took.as_secs() < most_s,
+            "{is_patient} {holds} {outage_s}: {took:?}"
+        );
+    }
+}

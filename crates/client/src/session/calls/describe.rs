@@ -4,6 +4,8 @@
 use bramah_wire::v1;
 use bramah_wire::v1::operation::Operation as Op;
 
+use crate::cell_map::MAP_PATH;
+
 /// Whether the task goes on with a call after its caller has given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeepTrying {
@@ -63,6 +65,7 @@ fn verb_and_object(operation: &v1::Operation) -> (&'static str, String) {
         Some(Op::DeleteTree(op)) => ("delete everything in", op.path.clone()),
         Some(Op::Increment(op)) => ("increment", op.path.clone()),
         Some(Op::ResetCounter(op)) => ("reset", op.path.clone()),
+        Some(Op::GetContents(op)) if op.path == MAP_PATH => ("get", "the map of the cell".to_owned()),
         Some(Op::GetContents(op)) => ("get", op.path.clone()),
         Some(Op::GetStat(op)) => ("stat", op.path.clone()),
         Some(Op::ReadDirectory(op)) => ("list", op.path.clone()),

@@ -170,7 +170,7 @@ impl Session {
     }
 
     fn wants_link(&self) -> bool {
-        let stays = self.end.closing_since().is_none();
+        let stays = self.end.closing_since().is_none() || self.end.insists_until().is_some();
         let has_session = self.identity.id() != 0 || self.opening.is_pending();
         (stays && (has_session || !self.watches.is_empty())) || !self.calls.is_empty()
     }

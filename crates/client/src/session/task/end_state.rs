@@ -12,6 +12,8 @@ pub(super) struct EndState {
     ending: Option<Ending>,
     /// When the client began to close.
     closing_since: Option<Instant>,
+    /// Until when it repeats the request to end the session, because others wait for a lock of it.
+    insists_until: Option<Instant>,
     /// The task has nothing more to do.
     finished: bool,
 }
@@ -25,7 +27,14 @@ struct Ending {
 
 impl EndState {
     pub(super) fn new(now: Instant) -> Self {
-        Self { last_busy: now, refused_since: None, ending: None, closing_since: None, finished: false }
+        Self {
+            last_busy: now,
+            refused_since: None,
+            ending: None,
+            closing_since: None,
+            insists_until: None,
+            finished: false,
+        }
     }
 
     pub(super) fn busy(&mut self, now: Instant) {
@@ -71,11 +80,20 @@ impl EndState {
 
     /// To be called when the session is over: the next one starts without any of this state.
     pub(super) fn session_over(&mut self) {
-        (self.refused_since, self.ending) = (None, None);
+        (self.refused_since, self.ending, self.insists_until) = (None, None, None);
     }
 
-    pub(super) fn closing(&mut self, now: Instant) {
-        self.closing_since.get_or_insert(now);
+    pub(super) fn closing(&mut self, now: Instant, insists_until: Option<Instant>) {
+        (self.closing_since, self.insists_until) = (Some(now), insists_until);
+    }
+
+    pub(super) fn insists_until(&self) -> Option<Instant> {
+        self.insists_until
+    }
+
+    /// Takes an unconfirmed end back, unless the client gives up. Returns whether it did.
+    pub(super) fn try_again(&mut self, now: Instant) -> bool {
+        self.ending.take_if(|_| self.insists_until.is_some_and(|until| now < until)).is_some()
     }
 
     pub(super) fn closing_since(&self) -> Option<Instant> {

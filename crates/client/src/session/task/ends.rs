@@ -60,7 +60,7 @@ impl Session {
     /// Ends the session when it has been idle for long, or when the client closes.
     pub(super) fn check_end(&mut self, now: Instant) {
         if self.end.ending_until().is_some_and(|until| now >= until) {
-            self.end_session(now);
+            self.end_unconfirmed("it did not confirm the end of the session".into(), now);
         }
         let idle = self.is_idle() && now >= self.end.last_busy() + IDLE;
         if idle && self.identity.id() != 0 && !self.end.is_ending() {
@@ -70,10 +70,21 @@ impl Session {
         if self.end.is_ending() || !(self.calls.is_empty() || now >= since + CLOSING_CALLS) {
             return;
         }
-        match (self.identity.id(), &self.link) {
-            (0, _) | (_, None) => self.end.finish(),
-            _ => self.begin_end(since + END_TIMEOUT, now),
+        match (self.identity.id(), &self.link, self.end.insists_until()) {
+            (1.., Some(_), None) => self.begin_end(since + END_TIMEOUT, now),
+            (1.., Some(_), Some(until)) => self.begin_end(until.min(now + END_TIMEOUT), now),
+            (1.., None, Some(until)) if now < until => {}
+            _ => self.end.finish(),
         }
+    }
+
+    pub(super) fn begin_close(&mut self, now: Instant) {
+        let until = now + END_TIMEOUT + self.settings.close_patience;
+        self.end.closing(now, self.handles.hold_a_lock().then_some(until));
+    }
+
+    pub(super) fn end_unconfirmed(&mut self, text: String, now: Instant) {
+        if self.end.try_again(now) { self.link_lost(text, now) } else { self.end_session(now) }
     }
 
     fn begin_end(&mut self, until: Instant, now: Instant) {
@@ -97,7 +108,11 @@ impl Session {
     /// The replica at `address` says that the session has expired.
     pub(super) fn expired_at(&mut self, address: String, failure: &v1::Failure, now: Instant) {
         if failure.reason() != Reason::SessionRevoked {
-            return self.session_over(&failure.message, now);
+            return match self.end.insists_until() {
+                // An earlier request has ended it after all.
+                Some(_) => self.end_session(now),
+                None => self.session_over(&failure.message, now),
+            };
         }
         let request = v1::OpenSession { give_up: true, ..self.open_request() };
         // The confirmation passes the locks on, so the client must have stopped trusting them.
@@ -180,11 +195,15 @@ impl Session {
         let may_end = !self.end.is_ending();
         let idle = may_end && self.identity.id() != 0 && self.is_idle();
         let grace = if self.lease.is_in_jeopardy() { self.settings.grace } else { Duration::ZERO };
+        let gives_up = self.end.insists_until().filter(|_| self.link.is_none());
         let times = [
             self.lease.until().filter(|_| may_end).map(|until| until + grace),
             self.end.ending_until(),
             idle.then(|| self.end.last_busy() + IDLE),
-            self.end.closing_since().filter(|_| may_end).map(|since| since + CLOSING_CALLS),
+            self.end
+                .closing_since()
+                .filter(|_| may_end)
+                .map(|since| gives_up.unwrap_or(since + CLOSING_CALLS)),
             self.opening.deadline(),
             self.end.refused_since().map(|since| since + REFUSAL_GRACE),
         ];

@@ -111,8 +111,8 @@ impl Session {
     }
 
     fn take_calls(&mut self, now: Instant) {
-        if self.drain_queue(now) {
-            self.end.closing(now);
+        if self.drain_queue(now) && self.end.closing_since().is_none() {
+            self.begin_close(now);
         }
         if !self.is_idle() {
             self.end.busy(now);
@@ -220,7 +220,8 @@ impl Session {
 
     fn ended_by_replica(&mut self, failure: v1::Failure, now: Instant) {
         match failure.code() {
-            _ if self.end.is_ending() => self.end_session(now),
+            Code::SessionExpired if self.end.is_ending() => self.end_session(now),
+            _ if self.end.is_ending() => self.end_unconfirmed(failure.message, now),
             Code::SessionExpired => self.expired_at(self.addresses.current().to_owned(), &failure, now),
             code if is_transient(code) => self.link_lost(failure.message, now),
             _ => self.refused_for_good(&failure, now),
@@ -229,7 +230,7 @@ impl Session {
 
     fn stream_ended(&mut self, text: String, now: Instant) {
         if self.end.is_ending() {
-            self.end_session(now);
+            self.end_unconfirmed(text, now);
         } else if self.end.refused_since().is_some() {
             self.session_over("a call was refused because the session has expired", now);
         } else {

@@ -364,10 +364,11 @@ impl Client {
 
     /// Ends the session at the client's request.
     async fn finish(&self) {
-        // If this fails, the session ends with its lease.
-        if opening::end(&self.front.cell, self.session, Instant::now() + END_LIMIT).await.is_ok() {
-            self.front.observer.done(&self.sender, Change { operation: "end_session", ..Change::default() });
+        // After a failure, the client may ask again. Otherwise the session ends with its lease.
+        if let Err(failure) = opening::end(&self.front.cell, self.session, Instant::now() + END_LIMIT).await {
+            return self.end_stream(failure);
         }
+        self.front.observer.done(&self.sender, Change { operation: "end_session", ..Change::default() });
         self.end_stream(translate::failure(Code::SessionExpired, "the client ended the session".to_owned()));
     }
 
