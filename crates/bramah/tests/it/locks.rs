@@ -310,3 +310,15 @@ fn commands_write_no_needless_log_entries() {
         assert_eq!((0..3).map(count).min(), Some(entries), "{command:?}");
     }
 }
+
+#[test]
+fn a_lock_is_released_although_the_leader_dies_as_the_command_ends() {
+    let cell = ProcessCell::start(3);
+    cell.wait_until_well();
+    let kill = format!("kill -KILL {}", cell.replicas[cell.wait_for_leader() - 1].pid());
+    let output = cell.run(&["lock", "/a", "--", "sh", "-c", &kill]);
+    assert!(output.status.success(), "{}", stderr(&output));
+    cell.wait_for_leader();
+    let held = stdout(&cell.run(&["lock", "ls"]));
+    assert!(!held.contains("/a"), "{held}");
+}
