@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::support::{
-    BRAMAH, PATIENCE, ProcessCell, assert_fails, bramah, finish, foreground, stderr, stdout, wait,
+    BRAMAH, PATIENCE, ProcessCell, Replica, assert_fails, bramah, finish, foreground, stderr, stdout, wait,
 };
 
 /// A command that goes on, with what it prints in a pipe. It ends with its handle.
@@ -312,13 +312,15 @@ fn commands_write_no_needless_log_entries() {
 }
 
 #[test]
-fn a_lock_is_released_although_the_leader_dies_as_the_command_ends() {
-    let cell = ProcessCell::start(3);
-    cell.wait_until_well();
-    let kill = format!("kill -KILL {}", cell.replicas[cell.wait_for_leader() - 1].pid());
-    let output = cell.run(&["lock", "/a", "--", "sh", "-c", &kill]);
-    assert!(output.status.success(), "{}", stderr(&output));
-    cell.wait_for_leader();
-    let held = stdout(&cell.run(&["lock", "ls"]));
-    assert!(!held.contains("/a"), "{held}");
+fn a_lock_is_released_although_the_cell_is_down_as_the_command_ends() {
+    let mut cell = ProcessCell::start(1);
+    let kill = format!("kill -KILL {}; echo killed", cell.replicas[0].pid());
+    let mut holder = Running::start(&cell, &["--timeout", "30s", "lock", "/a", "--", "sh", "-c", &kill]);
+    assert_eq!(holder.says(), "killed");
+    // The outage is longer than a client usually waits when it closes.
+    std::thread::sleep(Duration::from_secs(3));
+    cell.replicas[0] = Replica::spawn(&mut cell.layout.server(1, &cell.folder.path().join("replica-1")));
+    wait(&mut holder.0, PATIENCE);
+    let held = cell.run(&["lock", "ls"]);
+    assert!(held.status.success() && !stdout(&held).contains("/a"), "{}{}", stdout(&held), stderr(&held));
 }
