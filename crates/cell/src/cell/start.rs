@@ -312,6 +312,7 @@ async fn build(
             addresses: replica.network.addresses.clone(),
             spans,
             confirmations: Arc::clone(&replica.network.confirmations),
+            links: Arc::clone(&replica.network.links),
             scheduler: BatchScheduler::new(replica.config.tuning.batches_in_flight),
             waiting: WaitingRequests::default(),
             gate: CacheGate::new(
@@ -335,7 +336,6 @@ async fn build(
             forwarders,
             network: replica.network.clone(),
             leases: Arc::clone(&cell.leases),
-            fastest: Arc::default(),
         },
         relay: Relay {
             links: caches(),

@@ -215,6 +215,11 @@ impl Link {
         self.hurry.notify_one();
     }
 
+    /// The delay of the path, without that of a busy machine.
+    pub(super) fn fastest_round_trip(&self) -> Option<Duration> {
+        self.round_trips.lock().fastest()
+    }
+
     pub(crate) fn record_round_trip(&self, round_trip: Duration) {
         self.round_trips.lock().record(round_trip);
     }

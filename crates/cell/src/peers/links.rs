@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinSet};
@@ -44,6 +45,15 @@ impl Links {
     pub(crate) fn to_voters(&self) -> Vec<(ReplicaId, Arc<Link>)> {
         let voters = self.voters.lock().clone();
         voters.into_iter().filter_map(|id| Some((id, self.to(id).ok()?))).collect()
+    }
+
+    /// The least time in which this replica can hear from a majority. `None` if it is one alone, or too few links are up.
+    pub(crate) fn fastest_majority(&self) -> Option<Duration> {
+        let (voters, links) = (self.voters.lock(), self.links.lock());
+        let up = voters.iter().filter_map(|id| links.get(id)).filter(|link| link.is_up());
+        let mut round_trips: Vec<Duration> = up.filter_map(|link| link.fastest_round_trip()).collect();
+        round_trips.sort_unstable();
+        round_trips.get((voters.len() / 2).checked_sub(1)?).copied()
     }
 
     /// Keeps a link to each member until openraft stops. All connections close when the future is dropped.

@@ -97,7 +97,7 @@ impl RoundTrips {
         Some(self.fastest()?.max(mean / 2))
     }
 
-    fn fastest(&self) -> Option<Duration> {
+    pub(super) fn fastest(&self) -> Option<Duration> {
         self.within(RECENT).filter_map(|period| period.fastest).min()
     }
 

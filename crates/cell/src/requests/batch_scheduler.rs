@@ -15,8 +15,6 @@ use std::time::Duration;
 use bramah_machine::MAX_BATCH_REQUESTS;
 use tokio::time::{Instant, sleep_until};
 
-use super::fastest::FastestRound;
-
 /// How long the first callers that return wait for the others, counted from the answers to their common
 /// entry. The runtime's clock ticks in milliseconds, so a wait may last one more.
 const GATHER_LIMIT: Duration = Duration::from_millis(1);
@@ -46,14 +44,23 @@ pub(crate) struct BatchScheduler {
     due_at: Option<Instant>,
     newest_sent: Instant,
     last_round: Duration,
-    fastest: FastestRound,
+    /// The time between overlapping entries.
+    spacing: Option<Duration>,
 }
 
 impl BatchScheduler {
     /// Allows at most `max_entries` under way at once.
     pub(crate) fn new(max_entries: usize) -> Self {
-        let (newest_sent, last_round, fastest) = (Instant::now(), Duration::ZERO, FastestRound::default());
-        Self { max_entries, newest: 0, gather_until: None, due_at: None, newest_sent, last_round, fastest }
+        let (newest_sent, last_round) = (Instant::now(), Duration::ZERO);
+        Self {
+            max_entries,
+            newest: 0,
+            gather_until: None,
+            due_at: None,
+            newest_sent,
+            last_round,
+            spacing: None,
+        }
     }
 
     /// Whether an entry with the `waiting` requests should be proposed now. If not, ask again when more
@@ -74,7 +81,7 @@ impl BatchScheduler {
     /// Whether requests that are not [due](BatchScheduler::is_due) should follow the entries under way all the same.
     pub(super) fn may_overlap(&mut self, in_flight: InFlight, is_log_idle: impl FnOnce() -> bool) -> bool {
         let has_room = (1..self.max_entries).contains(&in_flight.entries);
-        let Some(spacing) = self.fastest.spacing().filter(|_| has_room) else { return false };
+        let Some(spacing) = self.spacing.filter(|_| has_room) else { return false };
         self.has_waited_until(self.newest_sent + spacing)
             && (is_log_idle() || self.has_waited_until(Instant::now() + IDLE_CHECK))
     }
@@ -95,10 +102,9 @@ impl BatchScheduler {
         self.newest_sent = Instant::now();
     }
 
-    /// Notes how long an entry took from its proposal to its outcomes, and how long a sync takes.
-    pub(super) fn record_round(&mut self, took: Duration, sync: Duration) {
-        self.last_round = took;
-        self.fastest.record(took.saturating_sub(sync));
+    /// Notes how long an entry took from its proposal to its outcomes, and whether the next should [overlap](super::overlap).
+    pub(super) fn record_round(&mut self, took: Duration, spacing: Option<Duration>) {
+        (self.last_round, self.spacing) = (took, spacing);
     }
 
     /// Notes that the callers of an entry have their answers.

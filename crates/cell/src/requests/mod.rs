@@ -13,7 +13,7 @@ mod intake;
 pub(crate) mod leases;
 mod deadline_timer;
 mod forward;
-mod fastest;
+mod overlap;
 mod batch_scheduler;
 mod held;
 mod cache_gate;

@@ -28,7 +28,7 @@ use super::traced::EntrySpans;
 use crate::clock::CellTime;
 use crate::consensus::EncodedBatch;
 use crate::error::ProposeError;
-use crate::peers::{Confirmations, MANY_REQUESTS, PeerAddresses};
+use crate::peers::{Confirmations, Links, MANY_REQUESTS, PeerAddresses};
 use crate::raft::{CellRaft, Leadership, StateMachine};
 use crate::spans::SpanRecorder;
 use crate::storage::log::{Log, Reserve, Space};
@@ -112,6 +112,7 @@ pub(crate) struct Proposer {
     pub(crate) addresses: PeerAddresses,
     pub(crate) spans: SpanRecorder,
     pub(crate) confirmations: Arc<Confirmations>,
+    pub(crate) links: Arc<Links>,
     pub(crate) scheduler: BatchScheduler,
     pub(crate) waiting: WaitingRequests,
     pub(crate) gate: CacheGate,
@@ -387,7 +388,7 @@ impl Proposer {
         self.scheduler.entry_settled();
         match result {
             Ok((index, outcomes, took)) => {
-                self.scheduler.record_round(took, self.log.sync_time());
+                self.scheduler.record_round(took, super::overlap::spacing(&self.links));
                 self.record_spans(index, &batch);
                 let mut submissions = batch.iter().filter_map(|(_, submission)| submission.as_ref());
                 let is_awaited = outcomes.len() >= MANY_REQUESTS && submissions.any(Submission::is_forwarded);

@@ -11,16 +11,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
 use super::barrier::Barrier;
-use super::fastest::{FastestRound, OVERLAPS};
 use super::forward::Forwarders;
 use super::intake::BarrierRequest;
 use super::leases::{Extended, Leases};
+use super::overlap::{self, OVERLAPS};
 use crate::clock::retries::FIRST_PAUSE;
 use crate::error::ProposeError;
 use crate::peers::PeerNetwork;
 use crate::raft::{CellRaft, Leadership, StateMachine};
 
-/// How many read indexes may be under way at once, unless [they overlap](FastestRound). Requests that come meanwhile share the next one.
+/// How many read indexes may be under way at once, unless [they overlap](overlap). Requests that come meanwhile share the next one.
 const IN_FLIGHT: usize = 2;
 
 /// How long one try may take before this replica checks again who leads.
@@ -35,7 +35,6 @@ pub(crate) struct ReadIndexes {
     pub(crate) forwarders: Forwarders,
     pub(crate) network: PeerNetwork,
     pub(crate) leases: Arc<Leases>,
-    pub(crate) fastest: Arc<FastestRound>,
 }
 
 impl ReadIndexes {
@@ -67,7 +66,9 @@ impl ReadIndexes {
 
     /// A further place, once the last round, which began then, is far enough ahead.
     async fn overlap(&self, places: &Arc<Semaphore>, began: Instant) -> Option<OwnedSemaphorePermit> {
-        let due = began + self.fastest.spacing()?;
+        // A follower's round goes to the leader first.
+        let round_trips = if self.leadership.borrow().here { 1 } else { 2 };
+        let due = began + overlap::spacing(&self.network.links)? * round_trips;
         if Instant::now() < due {
             tokio::time::sleep_until(due).await;
         }
@@ -82,9 +83,7 @@ impl ReadIndexes {
             if requests.is_empty() {
                 return;
             }
-            let began = Instant::now();
             if let Some(barrier) = self.try_once(&requests, leadership).await {
-                self.fastest.record(began.elapsed());
                 return answer(requests, &barrier);
             }
             // The pause does not grow, because it would add to each fail-over.
@@ -136,7 +135,7 @@ impl ReadIndexes {
     ) -> Option<Barrier> {
         let index = match planted::is(Bug::DeposedLeaderRead) {
             true => 0,
-            false if self.fastest.spacing().is_some() => {
+            false if overlap::spacing(&self.network.links).is_some() => {
                 self.network.overlapping_read_index(&self.raft).await?
             }
             false => self.network.confirmations.read_index(&self.raft).await?,
