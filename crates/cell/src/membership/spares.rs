@@ -27,6 +27,16 @@ pub(crate) async fn use_spares(replica: Arc<Replica>, reconfiguration: Arc<Recon
         let mut reminder = Reminder::default();
         loop {
             sleep(CHECK_INTERVAL).await;
+            if let Some(old) = replaced(&replica, &reconfiguration) {
+                let removal = Change::Remove { ids: BTreeSet::from([old]) };
+                match reconfiguration.make(&removal, Instant::now() + CHANGE_LIMIT).await {
+                    Ok(()) => tracing::warn!(old, "removed a dead member whose vote a spare has taken"),
+                    Err(error) if reminder.is_due() => {
+                        tracing::error!(old, %error, "cannot remove a replaced member")
+                    }
+                    Err(_) => {}
+                }
+            }
             let (standbys, after) =
                 (learners_on_standby(&replica, &reconfiguration), *replica.replace_after.lock());
             if standbys.is_empty() || after.is_zero() {
@@ -38,6 +48,10 @@ pub(crate) async fn use_spares(replica: Arc<Replica>, reconfiguration: Arc<Recon
             else {
                 continue;
             };
+            if !standbys.contains(&(new, Standby::Replacing { old })) {
+                set_role(&replica, new, Some(Standby::Replacing { old }));
+                continue;
+            }
             match replace(&reconfiguration, old, new).await {
                 Ok(()) => {
                     tracing::warn!(old, new, "a spare has replaced a voter that was dead for {after:?}")
@@ -56,7 +70,7 @@ pub(crate) async fn use_spares(replica: Arc<Replica>, reconfiguration: Arc<Recon
 pub(crate) fn begin_readmission(replica: &Replica, reconfiguration: &Reconfiguration, id: ReplicaId) {
     if reconfiguration.standing(id) == Standing::Voter {
         let others = learners_on_standby(replica, reconfiguration);
-        let away = others.iter().filter(|(_, role)| *role != Standby::Spare).count();
+        let away = others.iter().filter(|(_, role)| !role.is_spare()).count();
         set_role(replica, id, Some(Standby::Readmitted { voters: voters(replica) + away }));
     }
 }
@@ -78,17 +92,40 @@ fn voters(replica: &Replica) -> usize {
     replica.machine.view().membership.membership().voter_ids().count()
 }
 
-/// Also ends the role of a member that was removed, and of a spare that has got a vote.
+/// A dead member whose vote a spare has taken, and which the leader of that time did not remove.
+fn replaced(replica: &Replica, reconfiguration: &Reconfiguration) -> Option<ReplicaId> {
+    let is_dead = |id| replica.elections.vitals.view().peer(id).is_some_and(|peer| !peer.is_up());
+    replica.machine.read(standbys).into_iter().find_map(|(new, role)| {
+        let Standby::Replacing { old } = role else { return None };
+        let standings = [old, new].map(|id| reconfiguration.standing(id));
+        (standings == [Standing::Learner, Standing::Voter] && is_dead(old)).then_some(old)
+    })
+}
+
+/// Also ends the role of a member that was removed, and of a spare that has got a vote and has nobody left to replace.
 fn learners_on_standby(replica: &Replica, reconfiguration: &Reconfiguration) -> Vec<(ReplicaId, Standby)> {
     let mut all = replica.machine.read(standbys);
     all.retain(|(id, role)| {
         let standing = reconfiguration.standing(*id);
-        if matches!((standing, role), (Standing::Removed, _) | (Standing::Voter, Standby::Spare)) {
+        let is_over = match (standing, *role) {
+            (Standing::Removed, _) | (Standing::Voter, Standby::Spare) => true,
+            (Standing::Voter, Standby::Replacing { old }) => !is_outvoted(replica, old),
+            _ => false,
+        };
+        if is_over {
             set_role(replica, *id, None);
         }
         standing == Standing::Learner
     });
     all
+}
+
+/// Whether a member has no vote, or is losing it in a joint change.
+fn is_outvoted(replica: &Replica, id: ReplicaId) -> bool {
+    let view = replica.machine.view();
+    let membership = view.membership.membership();
+    membership.get_node(&id).is_some()
+        && membership.get_joint_config().last().is_some_and(|next| !next.contains(&id))
 }
 
 /// A dead member that votes, or whose vote the cell lacks.
@@ -104,8 +141,7 @@ fn dead(view: &View, standbys: &[(ReplicaId, Standby)], voting: usize, after: Du
 
 /// The most advanced of the spares that answer.
 fn best_spare(view: &View, standbys: &[(ReplicaId, Standby)]) -> Option<ReplicaId> {
-    let spares =
-        standbys.iter().filter(|(_, role)| *role == Standby::Spare).filter_map(|(id, _)| view.peer(*id));
+    let spares = standbys.iter().filter(|(_, role)| role.is_spare()).filter_map(|(id, _)| view.peer(*id));
     let is_ready = |peer: &&Peer| peer.is_up() && answers(view, peer);
     spares.filter(is_ready).max_by_key(|peer| peer.matched).map(|peer| peer.id)
 }

@@ -28,7 +28,7 @@ pub fn standbys(state: &State) -> Vec<(u64, Standby)> {
 
 /// The spares among them.
 pub fn spares(state: &State) -> Vec<u64> {
-    state.spares.iter().filter(|(_, role)| *role == Standby::Spare).map(|(replica, _)| *replica).collect()
+    state.spares.iter().filter(|(_, role)| role.is_spare()).map(|(replica, _)| *replica).collect()
 }
 
 #[cfg(test)]

@@ -13,4 +13,16 @@ pub enum Standby {
         /// How many voters the cell is meant to have.
         voters: usize,
     },
+    /// A spare that is taking over. The next leader learns from this whom to remove once the vote has moved.
+    Replacing {
+        /// The dead member.
+        old: u64,
+    },
+}
+
+impl Standby {
+    /// Whether the member may take over from a dead voter.
+    pub fn is_spare(self) -> bool {
+        matches!(self, Standby::Spare | Standby::Replacing { .. })
+    }
 }

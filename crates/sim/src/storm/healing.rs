@@ -157,8 +157,14 @@ impl Storm {
                 .for_each(|it| it.set_replace_after(Duration::from_secs(3)));
         };
         shorten(self);
-        let pause = self.random.random_range(2_500..5_000);
-        self.run_for(pause);
+        // The change takes only milliseconds, so half of the storms aim at it.
+        let (pause, aims) = (self.random.random_range(2_500..6_000), self.random.random_bool(0.5));
+        for _ in 0..pause {
+            if aims && cell.members().iter().any(|(member, _, votes)| *member == id && *votes) {
+                break;
+            }
+            self.run_for(1);
+        }
         self.kill(leader);
         self.start_if_down(leader);
         self.expect("the spare did not replace a dead voter", |storm| {
