@@ -3,28 +3,51 @@
 use crate::Path;
 use crate::cell_map::is_always_own;
 use crate::mirror_table::Scope;
+use crate::timeline::Restart;
 
 /// An index of the records of the cells that hold data of this one.
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
-    /// What the cells hold that have not been heard since all replicas restarted.
-    pub(crate) awaited: Vec<Scope>,
+    /// What the cells mirror that have not been heard since all replicas restarted.
+    pub(crate) mirrored: Awaited,
+    /// The same, and the mounts of which no partner has been heard.
+    pub(crate) shared: Awaited,
     /// What a cell, with this name, has taken over while this one was lost.
     pub(crate) disputed: Vec<(String, Scope)>,
 }
 
+/// The data whose free locks wait.
+#[derive(Debug, Default)]
+pub(crate) struct Awaited {
+    pub(crate) scopes: Vec<Scope>,
+    is_everything: bool,
+}
+
+static EVERYTHING: Awaited = Awaited { scopes: Vec::new(), is_everything: true };
+
+impl Awaited {
+    pub(crate) fn has_node(&self, path: &Path) -> bool {
+        self.is_everything || self.scopes.iter().any(|scope| has_node(scope, path))
+    }
+
+    pub(crate) fn has_key(&self, key: &[u8]) -> bool {
+        self.is_everything || self.scopes.iter().any(|scope| has_key(scope, key))
+    }
+}
+
 impl Claims {
-    pub(crate) fn awaits(&self, path: &Path) -> bool {
-        self.awaited.iter().any(|scope| has_node(scope, path))
+    /// A forgotten holder trusts its lock only while the restart is recent. A promoted mirror grants locks for ever.
+    pub(crate) fn awaited(&self, recent: Option<Restart>) -> Option<&Awaited> {
+        match recent {
+            Some(Restart { is_rollback: true, .. }) => Some(&EVERYTHING),
+            Some(_) => Some(&self.shared).filter(|it| !it.scopes.is_empty()),
+            None => Some(&self.mirrored).filter(|it| !it.scopes.is_empty()),
+        }
     }
 
     /// The cell that has taken a node over, and the subtree in which it did.
     pub(crate) fn dispute_at(&self, path: &Path) -> Option<&(String, Scope)> {
         self.disputed.iter().find(|(_, scope)| has_node(scope, path))
-    }
-
-    pub(crate) fn awaits_key(&self, key: &[u8]) -> bool {
-        self.awaited.iter().any(|scope| has_key(scope, key))
     }
 
     pub(crate) fn disputes_key(&self, key: &[u8]) -> bool {

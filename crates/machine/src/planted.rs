@@ -147,6 +147,8 @@ pub enum Bug {
     RestoreResumesMirrors,
     /// A restored cell accepts changes before it has asked the other cells.
     RestoreUnfenced,
+    /// A cell grants locks although another has shown that it was rolled back.
+    RollbackGrantsLocks,
     /// A replica opens sessions for the clients of another cell.
     CellNameIgnored,
     /// A replica tells its clients no history.
@@ -156,7 +158,7 @@ pub enum Bug {
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 73] = [
+pub const ALL: [(Bug, &str); 74] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
@@ -227,6 +229,7 @@ pub const ALL: [(Bug, &str); 73] = [
     (Bug::PromotionGrantsLocks, "promotion-grants-locks"),
     (Bug::RestoreResumesMirrors, "restore-resumes-mirrors"),
     (Bug::RestoreUnfenced, "restore-unfenced"),
+    (Bug::RollbackGrantsLocks, "rollback-grants-locks"),
     (Bug::CellNameIgnored, "cell-name-ignored"),
     (Bug::HistoryNotReported, "history-not-reported"),
     (Bug::RollbackUnnoticed, "rollback-unnoticed"),

@@ -25,7 +25,24 @@ pub(crate) struct Restart {
     pub(crate) revision: u64,
     pub(crate) newest_session: u64,
     /// By then, each of those sessions has resumed its watches or has expired.
+    /// Nor does anybody trust a lock from before it.
     pub(crate) until_ms: u64,
+    /// Another cell has shown that it was one.
+    pub(crate) is_rollback: bool,
+}
+
+/// How far a cell has come. Another cell keeps this for it, where a rollback does not reach (guarantee M-5).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "internal")]
+pub struct Progress {
+    /// The id of the history.
+    pub history: u64,
+    /// The id of the timeline.
+    pub timeline: u64,
+    /// The revision of the tree, which each grant of a lock raises.
+    pub revision: u64,
+    /// The revision of the keyspace.
+    pub key_revision: u64,
 }
 
 /// The timelines that led to a state.

@@ -14,7 +14,7 @@ use super::version::{KeyEvent, Version, bytes_of};
 use super::{Alarm, Import, Keyspace};
 use crate::HISTORY_VERSION;
 use crate::acl::Principal;
-use crate::claims::Claims;
+use crate::claims::{Awaited, Claims};
 use crate::mirror_table::Mirrors;
 use crate::planted::{self, Bug};
 use crate::version::LAPSE_VERSION;
@@ -133,7 +133,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) delays_locks: bool,
     pub(crate) claims: &'a Claims,
     /// The same, if all replicas have just restarted and some locks wait for another cell.
-    pub(crate) awaited: Option<&'a Claims>,
+    pub(crate) awaited: Option<&'a Awaited>,
     pub(crate) now_ms: u64,
     /// The revision of a keyspace that was not written to in this history.
     pub(crate) first_revision: i64,

@@ -6,7 +6,7 @@
 use super::call::Surroundings;
 use super::txn::{Put, Step};
 use super::{KeyRange, Keyspace};
-use crate::claims::Claims;
+use crate::claims::{Awaited, Claims};
 
 /// `NAME/`, if the key is that of a contender.
 fn lock_of(key: &[u8], lease: i64) -> Option<&[u8]> {
@@ -18,32 +18,32 @@ impl Keyspace {
     pub(super) fn gives_contested_lock(&self, step: &Step, around: &Surroundings<'_>) -> bool {
         match step {
             Step::Put(Put { key, lease: Some(lease @ 1..), .. }) => {
-                let waits = around.delays_locks || around.awaited.is_some_and(|it| it.awaits_key(key));
+                let waits = around.delays_locks || around.awaited.is_some_and(|it| it.has_key(key));
                 around.claims.disputes_key(key) || (waits && lock_of(key, *lease).is_some())
             }
             Step::Delete(delete) if delete.range.is_key() => {
-                around.awaited.is_some_and(|claims| self.has_awaited_successor(&delete.range.start, claims))
+                around.awaited.is_some_and(|it| self.has_awaited_successor(&delete.range.start, it))
             }
             _ => false,
         }
     }
 
     /// Whether the end of a lease would pass such a lock on.
-    pub(super) fn keeps_waiter_back(&self, lease: i64, awaited: Option<&Claims>) -> bool {
-        awaited.is_some_and(|claims| {
-            self.store.keys_of_lease(lease).any(|key| self.has_awaited_successor(key, claims))
+    pub(super) fn keeps_waiter_back(&self, lease: i64, awaited: Option<&Awaited>) -> bool {
+        awaited.is_some_and(|awaited| {
+            self.store.keys_of_lease(lease).any(|key| self.has_awaited_successor(key, awaited))
         })
     }
 
-    pub(super) fn prolong_awaited_locks(&mut self, awaited: Option<&Claims>, now_ms: u64) {
+    pub(super) fn prolong_awaited_locks(&mut self, awaited: Option<&Awaited>, now_ms: u64) {
         let over = awaited.into_iter().flat_map(|_| self.leases.over_at(now_ms));
         for lease in over.filter(|lease| self.keeps_waiter_back(*lease, awaited)).collect::<Vec<_>>() {
             let _ = self.leases.renew(lease, now_ms);
         }
     }
 
-    fn has_awaited_successor(&self, key: &[u8], claims: &Claims) -> bool {
-        let version = self.store.get(key).filter(|_| claims.awaits_key(key));
+    fn has_awaited_successor(&self, key: &[u8], awaited: &Awaited) -> bool {
+        let version = self.store.get(key).filter(|_| awaited.has_key(key));
         version.and_then(|version| lock_of(key, version.lease)).is_some_and(|name| {
             let contenders = KeyRange::prefix(name.to_vec().into());
             self.store.scan(&contenders, self.store.revision).flatten().nth(1).is_some()

@@ -30,8 +30,8 @@ impl State {
         effects: &mut Effects,
     ) -> Result<Reply, Failure> {
         match (self.mirror(id).cloned(), action) {
-            (_, Action::Declared { cell, history, holder, yielded, disputed }) => {
-                self.record_holder(&cell, holder.as_ref());
+            (_, Action::Declared { cell, history, holder, yielded, disputed, proves_rollback }) => {
+                self.hear_holder(&cell, holder, proves_rollback);
                 disputed.iter().for_each(|scope| self.end_locks_in(scope, events));
                 self.give_up((&cell, history), yielded, events, effects);
             }

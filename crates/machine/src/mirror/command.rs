@@ -67,6 +67,7 @@ pub enum Action {
         holder: Option<Holder>,
         yielded: Vec<Holding>,
         disputed: Vec<Scope>,
+        proves_rollback: bool,
     },
 }
 

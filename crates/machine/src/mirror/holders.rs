@@ -27,7 +27,7 @@ impl State {
         &self,
         name: &str,
         principal: &Principal,
-        Declaration { cell, history, holdings }: &Declaration,
+        Declaration { cell, history, holdings, seen }: &Declaration,
     ) -> Result<Option<MirrorCommand>, Refusal> {
         check_name(cell).map_err(Refusal::invalid)?;
         let bytes: usize = holdings.iter().map(|it| it.source.as_bytes().len()).sum();
@@ -46,8 +46,11 @@ impl State {
         let Disputes { all: disputes, begun: disputed, is_unproven } =
             self.disputes(principal, holdings, before.as_ref());
         let is_unproven = is_unproven || !unproven.is_empty();
-        let is_kept =
-            is_unproven || !digests.is_empty() || holdings.iter().any(|it| it.tenure != Tenure::Mounted);
+        let mounted = self.mounted_among(principal, holdings);
+        let is_kept = is_unproven
+            || !digests.is_empty()
+            || !mounted.is_empty()
+            || holdings.iter().any(|it| it.tenure != Tenure::Mounted);
         let holder = is_kept.then(|| Holder {
             source: name.into(),
             principal: principal.clone(),
@@ -55,11 +58,12 @@ impl State {
             is_rival: is_unproven || disputes.iter().any(|(_, scope)| scope.is_some()),
             promoted_copies: self.promoted_copies(cell, holdings),
             shared: self.shared_among(principal, holdings),
-            // The entry that notes a restart may still be under way, and will let this claim count.
-            is_awaited: is_unproven,
+            mounted,
+            is_awaited: is_unproven && before.as_ref().is_some_and(|it| it.is_awaited),
             disputes,
         });
-        if self.version < LAPSE_VERSION || holder == before {
+        let proves_rollback = holder.is_some() && seen.is_some_and(|seen| self.has_lost(seen));
+        if self.version < LAPSE_VERSION || (holder == before && !proves_rollback) {
             return Ok(None);
         }
         if before.is_none() && self.holders().count() >= MAX_CELLS {
@@ -72,13 +76,16 @@ impl State {
         if !is_trusted {
             self.permissions(principal).permit_administration()?;
         }
-        let action = Action::Declared { cell: cell.clone(), history: *history, holder, yielded, disputed };
+        // The entry that notes a restart may still be under way, and will let the claim count.
+        let holder = holder.map(|holder| Holder { is_awaited: is_unproven, ..holder });
+        let (cell, history) = (cell.clone(), *history);
+        let action = Action::Declared { cell, history, holder, yielded, disputed, proves_rollback };
         Ok(Some(MirrorCommand::new(0, Scope::Tree(Path::root()), action)))
     }
 
     /// Whether a holding may take effect. A reader must not be able to make data read-only whenever it likes.
     pub(super) fn may_claim(&self, principal: &Principal, holding: &Holding) -> bool {
-        let is_open = self.is_fenced() || self.delays_all_locks() || self.recent_restart().is_some();
+        let is_open = self.is_fenced() || self.delays_all_locks() || self.is_restart_unsettled();
         // News of a mount can arrive after its removal, so it stops only a cell that may have lost its past.
         (holding.tenure != Tenure::Mounted || self.may_have_lost_past())
             && (self.administers(principal) || (is_open && self.may_read_around(principal, &holding.source)))
@@ -201,7 +208,7 @@ impl State {
             let kept = stays.then_some(holder.settled(Standing::Unheard));
             self.record_holder(&cell, kept.as_ref());
         }
-        self.holders().next().is_some()
+        self.has_holders()
     }
 
     /// Stops waiting for the holders that have not declared anything. An operator also overrules the rivals, and the wait after a restart.
@@ -210,7 +217,10 @@ impl State {
             if holder.standing == Standing::Unheard || (overrules && holder.is_rival) {
                 self.record_holder(&cell, Some(&holder.settled(Standing::Waived)));
             } else if overrules && holder.is_awaited {
-                self.record_holder(&cell, Some(&Holder { shared: Vec::new(), ..holder }));
+                self.record_holder(
+                    &cell,
+                    Some(&Holder { shared: Vec::new(), mounted: Vec::new(), ..holder }),
+                );
             }
         }
     }

@@ -10,6 +10,7 @@ use super::ended::{End, EndedMirror};
 use super::item::append;
 use crate::cell_map::MountState;
 use crate::mirror_table::{Mirror, Scope};
+use crate::timeline::Progress;
 use crate::{Principal, State};
 
 /// Data of one cell that another cell has. The order of the fields is part of the durable format.
@@ -52,6 +53,8 @@ pub struct Declaration {
     pub history: u64,
     /// What it holds.
     pub holdings: Vec<Holding>,
+    /// The answer to its last declaration.
+    pub seen: Option<Progress>,
 }
 
 /// The record of a cell that holds data of this one. The order of the fields is part of the durable format.
@@ -68,7 +71,9 @@ pub struct Holder {
     pub(super) promoted_copies: Vec<(u64, u64)>,
     /// The data that a switch may move between the two cells.
     pub(super) shared: Vec<Scope>,
-    /// It has not shown since all replicas restarted that this data is still here.
+    /// The mounts that both cells have.
+    pub(super) mounted: Vec<Scope>,
+    /// It has not shown since all replicas restarted that this cell has lost nothing.
     pub(super) is_awaited: bool,
     /// The digests of its fail-overs, each with the data whose locks this cell refuses until the matter is settled.
     pub(super) disputes: Vec<(u64, Option<Scope>)>,
@@ -89,7 +94,7 @@ impl Holder {
     /// The record of a holder that keeps this cell from no locks.
     pub(super) fn settled(self, standing: Standing) -> Holder {
         let disputes = self.disputes.iter().map(|(digest, _)| (*digest, None)).collect();
-        Holder { standing, is_rival: false, shared: Vec::new(), disputes, ..self }
+        Holder { standing, is_rival: false, shared: Vec::new(), mounted: Vec::new(), disputes, ..self }
     }
 }
 

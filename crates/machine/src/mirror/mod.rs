@@ -20,6 +20,7 @@ mod holders;
 mod tests;
 
 pub use crate::mirror_table::{Mirror, Pause, Scope, SourcePast, Upstream};
+pub use crate::timeline::Progress;
 pub use checksums::MAX_BUCKETS;
 pub use command::{Action, MirrorCommand, Position};
 pub use ended::{End, EndedMirror};

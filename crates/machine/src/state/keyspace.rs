@@ -89,7 +89,7 @@ impl State {
             is_fenced: self.is_fenced(),
             delays_locks: self.version >= LAPSE_VERSION && self.delays_all_locks(),
             claims: &self.claims,
-            awaited: self.recent_restart().map(|_| &*self.claims).filter(|it| !it.awaited.is_empty()),
+            awaited: self.claims.awaited(self.recent_restart()),
             now_ms: self.time_ms,
             first_revision: self.tree.first_generation as i64,
             quota_bytes: self.keyspace_quota(),

@@ -89,7 +89,8 @@ impl State {
         // The name of a subtree's delay does not tell whether it is below `top`.
         let others = self.locks.orphaned_delays.by_path.iter();
         let others = others.filter(|(path, _)| is_within(path) || path.is_root() || path.is_internal());
-        locks.chain(others.map(|(_, end_ms)| *end_ms)).max().unwrap_or(0).saturating_sub(self.time_ms)
+        let ends = locks.chain(others.map(|(_, end_ms)| *end_ms)).chain(self.rollback_delay());
+        ends.max().unwrap_or(0).saturating_sub(self.time_ms)
     }
 
     fn subtree_delays(&self) -> impl Iterator<Item = u64> {
@@ -109,10 +110,10 @@ impl State {
         self.locks.orphaned_delays.by_path.get(path).copied().filter(|end_ms| *end_ms > self.time_ms)
     }
 
-    /// Until when a lock that is free must be delayed, because a rollback may have undone a switch (guarantee M-4).
+    /// Until when a lock that is free must be delayed, because the cell may have lost a switch or a grant (guarantees M-4, M-5).
     pub(crate) fn delay_for_holders(&self, path: &Path) -> Option<u64> {
-        let until_ms = self.recent_restart().filter(|_| self.claims.awaits(path))?.until_ms;
-        Some(until_ms.min(self.time_ms.saturating_add(AWAITING_STEP_MS)))
+        self.claims.awaited(self.recent_restart()).filter(|awaited| awaited.has_node(path))?;
+        Some(self.rollback_delay().unwrap_or(self.time_ms.saturating_add(AWAITING_STEP_MS)))
     }
 
     /// Whether a deleted node with this name, or an earlier history, has left a lock-delay that has not ended.

@@ -1,8 +1,14 @@
-//! Notes a start of all replicas, for clients that cannot name a [timeline](crate::timeline) (guarantee E-3).
+//! Notes a start of all replicas, for clients that cannot name a [timeline](crate::timeline) (guarantee E-3), and for
+//! the holders of locks that a rollback has undone (guarantee M-5).
 
 use super::State;
-use crate::timeline::{BeginTimeline, Restart};
-use crate::{MAX_LEASE_MS, SessionId};
+use crate::planted::{self, Bug};
+use crate::timeline::{BeginTimeline, Progress, Restart};
+use crate::{MAX_LEASE_MS, MAX_LOCK_DELAY_MS, SessionId};
+
+/// A new leader starts a lease again, once (guarantee S-10).
+const RECENT_MS: u32 = 2 * MAX_LEASE_MS;
+const _: () = assert!(RECENT_MS >= MAX_LEASE_MS + MAX_LOCK_DELAY_MS, "a forgotten lock must be over by then");
 
 impl State {
     pub(crate) fn begin_timeline(&mut self, begin: BeginTimeline) {
@@ -12,8 +18,8 @@ impl State {
             self.timelines.restart = Some(Restart {
                 revision: self.recent_restart().map_or(revision, |earlier| earlier.revision),
                 newest_session: self.sessions.opened,
-                // A new leader starts the lease again, once (guarantee S-10).
-                until_ms: self.time_ms.saturating_add(2 * u64::from(MAX_LEASE_MS)),
+                until_ms: self.time_ms.saturating_add(RECENT_MS.into()),
+                is_rollback: self.rollback_delay().is_some(),
             });
         }
         self.timelines.begin(begin.id, [revision, self.keyspace.store().revision().unsigned_abs()]);
@@ -21,6 +27,36 @@ impl State {
 
     pub(crate) fn recent_restart(&self) -> Option<Restart> {
         self.timelines.restart.filter(|restart| self.time_ms < restart.until_ms)
+    }
+
+    /// How far the cell has come.
+    #[doc(hidden)]
+    pub fn progress(&self) -> Progress {
+        let (timeline, key_revision) =
+            (self.timelines.current(), self.keyspace.store().revision().unsigned_abs());
+        Progress { history: self.history.id, timeline, revision: self.revision(), key_revision }
+    }
+
+    /// Whether this history once came further. Before the first entry after a restart, the old timeline has no end yet.
+    pub(crate) fn has_lost(&self, seen: Progress) -> bool {
+        let now = self.progress();
+        seen.history == now.history
+            && (seen.revision > now.revision
+                || seen.key_revision > now.key_revision
+                || self.timelines.have_lost(seen.timeline, seen.revision)
+                || self.timelines.have_lost_keys(seen.timeline, seen.key_revision))
+    }
+
+    pub(crate) fn note_rollback(&mut self) {
+        if let Some(restart) = &mut self.timelines.restart {
+            restart.is_rollback = !planted::is(Bug::RollbackGrantsLocks);
+        }
+    }
+
+    /// The cell time until which no lock is granted, because the cell was rolled back.
+    #[doc(hidden)]
+    pub fn rollback_delay(&self) -> Option<u64> {
+        self.recent_restart().filter(|restart| restart.is_rollback).map(|restart| restart.until_ms)
     }
 
     /// Whether a client that names no timeline may have seen this revision before a rollback.

@@ -28,7 +28,7 @@ const DENIED_BY_MIRROR_OR_ACL: Status = Status::of(
 );
 const LOCKS_DELAYED: Status = Status::of(
     Code::Unavailable,
-    "etcdserver: this cell was restored, and grants no locks until its lock-delay is over",
+    "etcdserver: this cell was restored or rolled back, and grants no locks until its lock-delay is over",
 );
 const LOCKS_CONTESTED: Status = Status::of(
     Code::Unavailable,
@@ -89,7 +89,7 @@ impl Etcd {
             false if state.is_fenced() => {
                 Some(Status::new(Code::Unavailable, format_args!("etcdserver: {FENCED}")))
             }
-            false if state.delays_all_locks() => Some(LOCKS_DELAYED),
+            false if state.delays_all_locks() || state.rollback_delay().is_some() => Some(LOCKS_DELAYED),
             false => state.has_contested_locks().then_some(LOCKS_CONTESTED),
         };
         self.front.cell.read(cause).unwrap_or(status)

@@ -1,4 +1,4 @@
-//! Tells other cells what this one holds of them, and answers what they tell it (guarantee M-3).
+//! Tells other cells what this one holds of them, and answers what they tell it (guarantees M-3, M-5).
 //!
 //! A cell cannot know that its peer has lost its past, so it repeats the declaration. One without news causes no log entry.
 
@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::internal::{Backoff, DUTY_LIMIT};
-use bramah_machine::mirror::{Declaration, Scope};
-use bramah_machine::{Path, State};
+use bramah_machine::mirror::{Declaration, Progress, Scope};
+use bramah_machine::{Command, Path, Request, State};
 use bramah_wire::mirrors::change_request::Verb;
 use bramah_wire::mirrors::{ChangeRequest, Source};
 use bramah_wire::v1::Failure;
@@ -19,6 +19,7 @@ use super::dialer::{addresses_of, at_source};
 use super::messages::{self, from_status, is_transient, refused, unavailable};
 use crate::audit::Sender;
 use crate::identity::authenticator::Identity;
+use crate::warnings::mirror_status::ROLLED_BACK;
 
 /// How often a cell declares its holdings, and tries to reach one that is down.
 const DECLARE_EVERY: Duration = Duration::from_secs(1);
@@ -28,6 +29,12 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 impl Mirrors {
     /// Runs while this replica leads.
     pub(super) async fn declare_to_all(self: &Arc<Self>) {
+        // The first entry notes a restart. If a client's call brought it about, that call would wait for the next declaration.
+        if self.front.cell.read(State::has_holders) {
+            let request =
+                Request { identity: bramah_machine::Identity::Anonymous, command: Command::PassTime };
+            let _ = self.front.cell.propose(&request, Instant::now() + DUTY_LIMIT).await;
+        }
         let sources = || {
             let map = self.front.cell.read(|state| Arc::clone(state.cell_map()));
             let listed = map.cells.iter().map(|cell| cell.name.clone());
@@ -37,11 +44,11 @@ impl Mirrors {
     }
 
     async fn declare_to(self: Arc<Self>, cell: String) {
-        let (mut backoff, mut reported) = (Backoff::up_to(DECLARE_EVERY), false);
+        let (mut backoff, mut reported, mut seen) = (Backoff::up_to(DECLARE_EVERY), false, None);
         while let Ok(addresses) = self.front.cell.read(|state| addresses_of(state, &cell)) {
             let mut refusals = Vec::new();
             for address in &addresses {
-                let Err(failure) = self.declare_at(&cell, address).await;
+                let Err(failure) = self.declare_at(&cell, address, &mut seen).await;
                 refusals
                     .extend((!is_transient(&failure)).then(|| at_source(&cell, address, failure).message));
             }
@@ -57,7 +64,12 @@ impl Mirrors {
         }
     }
 
-    async fn declare_at(&self, cell: &str, address: &str) -> Result<Infallible, Failure> {
+    async fn declare_at(
+        &self,
+        cell: &str,
+        address: &str,
+        seen: &mut Option<Progress>,
+    ) -> Result<Infallible, Failure> {
         let mut client = self.dialer.connect(cell, address).await?;
         loop {
             // A new leader may not have applied a promotion yet.
@@ -65,7 +77,7 @@ impl Mirrors {
             let declaration = self.front.cell.read(|state| {
                 addresses_of(state, cell).ok().filter(|all| all.iter().any(|one| one == address))?;
                 let (own, history) = (self.front.cell.name().to_owned(), state.history().id);
-                Some(Declaration { cell: own, history, holdings: state.holdings_of(cell)? })
+                Some(Declaration { cell: own, history, holdings: state.holdings_of(cell)?, seen: *seen })
             });
             let declaration = declaration.ok_or_else(|| unavailable("the list of cells was changed"))?;
             let request = ChangeRequest {
@@ -75,7 +87,8 @@ impl Mirrors {
                 ..ChangeRequest::default()
             };
             let answer = timeout(DUTY_LIMIT, client.change(request)).await;
-            answer.map_err(|_| unavailable("it did not answer in time"))?.map_err(from_status)?;
+            let reply = answer.map_err(|_| unavailable("it did not answer in time"))?.map_err(from_status)?;
+            *seen = reply.into_inner().progress.map(messages::progress);
             sleep(DECLARE_EVERY).await;
         }
     }
@@ -104,6 +117,9 @@ impl Mirrors {
         self.front.read_barrier(deadline).await?;
         if self.front.cell.read(State::rivals).contains(&declaration.cell) {
             tracing::warn!("the cell {} has taken over data that is still writable here", declaration.cell);
+        }
+        if self.front.cell.read(|state| state.rollback_delay().is_some()) {
+            tracing::warn!("{ROLLED_BACK}");
         }
         if !yielded.is_empty() {
             self.record(sender, "yield_to_cell", &Scope::Tree(Path::root()));

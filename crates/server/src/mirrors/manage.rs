@@ -42,10 +42,9 @@ impl Mirrors {
             return Ok(ChangeReply { history, ..ChangeReply::default() });
         }
         if verb == Verb::Declare {
-            return self
-                .take_declaration(by, sender, request, deadline)
-                .await
-                .map(|()| ChangeReply::default());
+            self.take_declaration(by, sender, request, deadline).await?;
+            let progress = self.front.cell.read(|state| messages::wire_progress(state.progress()));
+            return Ok(ChangeReply { progress: Some(progress), ..ChangeReply::default() });
         }
         if verb == Verb::LiftFence {
             let root = Scope::Tree(Path::root());

@@ -3,7 +3,8 @@
 use std::error::Error;
 
 use bramah_machine::mirror::{
-    Declaration, End, EndedMirror, Holding, MAX_SCOPE_BYTES, Mirror, Pause, Scope, SourceError, Tenure,
+    Declaration, End, EndedMirror, Holding, MAX_SCOPE_BYTES, Mirror, Pause, Progress, Scope, SourceError,
+    Tenure,
 };
 use bramah_machine::{Path, QuotaKind, Refusal};
 use bramah_wire::mirrors as wire;
@@ -77,7 +78,9 @@ pub(super) fn ended(
     }
 }
 
-pub(super) fn wire_declaration(Declaration { cell, history, holdings }: &Declaration) -> wire::Declaration {
+pub(super) fn wire_declaration(
+    Declaration { cell, history, holdings, seen }: &Declaration,
+) -> wire::Declaration {
     let holding = |Holding { source, history, target, tenure }: &Holding| {
         let (tenure, revision) = match *tenure {
             Tenure::Mirrored => (WireTenure::Mirrored, 0),
@@ -93,12 +96,25 @@ pub(super) fn wire_declaration(Declaration { cell, history, holdings }: &Declara
         cell: cell.clone(),
         history: *history,
         holdings: holdings.iter().map(holding).collect(),
+        seen: seen.map(wire_progress),
     }
+}
+
+pub(super) fn wire_progress(
+    Progress { history, timeline, revision, key_revision }: Progress,
+) -> wire::Progress {
+    wire::Progress { history, timeline, revision, key_revision }
+}
+
+pub(super) fn progress(
+    wire::Progress { history, timeline, revision, key_revision }: wire::Progress,
+) -> Progress {
+    Progress { history, timeline, revision, key_revision }
 }
 
 /// Reads a declaration to the cell with this name.
 pub(super) fn declaration(
-    wire::Declaration { cell, history, holdings }: wire::Declaration,
+    wire::Declaration { cell, history, holdings, seen }: wire::Declaration,
     name: &str,
 ) -> Result<Declaration, Failure> {
     let holding = |it: wire::Holding| {
@@ -117,7 +133,7 @@ pub(super) fn declaration(
         })
     };
     let holdings = holdings.into_iter().map(holding).collect::<Result<_, Failure>>()?;
-    Ok(Declaration { cell, history, holdings })
+    Ok(Declaration { cell, history, holdings, seen: seen.map(progress) })
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Result<Bytes, Failure> {

@@ -10,6 +10,9 @@ use bramah_wire::mirrors::mirror_status::State as MirrorState;
 /// The topic of warnings about mirrors.
 pub(crate) const TOPIC: &str = "mirror";
 
+pub(crate) const ROLLED_BACK: &str = "another cell has seen changes that this cell has lost, so its disks were rolled back: \
+    it grants no locks for two minutes after its start, until all former holders have given up";
+
 /// A mirror that works is confirmed every second.
 const MAX_AGE_MS: u64 = 30_000;
 
@@ -54,7 +57,7 @@ pub(crate) fn warnings(state: &State) -> BTreeSet<String> {
         )
     });
     let awaited = state.awaited_holders().into_iter().filter(|_| !state.is_fenced()).map(|cell| {
-        format!("all replicas have restarted, and the locks in data that the cell {cell} mirrors wait to hear from it: if it is gone, run `bramah cell resume --force`")
+        format!("all replicas have restarted, and the locks in data that the cell {cell} mirrors or mounts wait to hear from it: if it is gone, run `bramah cell resume --force`")
     });
     state
         .mirrors()
@@ -63,6 +66,7 @@ pub(crate) fn warnings(state: &State) -> BTreeSet<String> {
         .chain(fence)
         .chain(rivals)
         .chain(awaited)
+        .chain(state.rollback_delay().map(|_| ROLLED_BACK.to_owned()))
         .collect()
 }
 

@@ -92,6 +92,7 @@ impl Plan {
             }
             Bug::PromotionKeepsNumbers | Bug::PromotionGrantsLocks => &["planned switch", "lost region"],
             Bug::RestoreResumesMirrors | Bug::RestoreUnfenced => &["restored standby"],
+            Bug::RollbackGrantsLocks => &["rolled-back standby"],
             _ => return,
         };
         self.faults = faults.iter().map(|name| (*name).to_owned()).collect();

@@ -175,7 +175,7 @@ fn several_cells_keep_mirrors_and_counters_exact() {
     assert!(report["faults"]["switches"].as_u64() > Some(0), "{report}");
 }
 
-/// Guarantees I-3 to I-5.
+/// Guarantees I-3 to I-5, and M-5.
 #[test]
 fn clients_run_through_all_incidents_of_two_regions() {
     let report = storm(1, &[&SHORT_AND_NEAR[..], &["--faults", "regions"]].concat());
@@ -215,6 +215,7 @@ fn bugs_between_cells_are_found() {
         ("switch-ends-early", "went back"),
         ("promotion-keeps-numbers", "went back"),
         ("promotion-grants-locks", "two holders"),
+        ("rollback-grants-locks", "two holders"),
         ("restore-resumes-mirrors", "did not stop"),
     ] {
         let found = (5..25).any(|seed| {

@@ -276,6 +276,22 @@ pub struct Declaration {
     pub history: u64,
     #[prost(message, repeated, tag = "3")]
     pub holdings: ::prost::alloc::vec::Vec<Holding>,
+    /// From the reply to its last declaration. The other cell learns from it whether it was rolled back.
+    #[prost(message, optional, tag = "4")]
+    pub seen: ::core::option::Option<Progress>,
+}
+/// How far a cell has come.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Progress {
+    #[prost(fixed64, tag = "1")]
+    pub history: u64,
+    #[prost(fixed64, tag = "2")]
+    pub timeline: u64,
+    /// The revisions of the tree and of the keyspace.
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+    #[prost(uint64, tag = "4")]
+    pub key_revision: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Holding {
@@ -381,6 +397,9 @@ pub struct ChangeReply {
     /// For the same: why the mirror could not follow its source, or empty.
     #[prost(string, tag = "14")]
     pub cycle: ::prost::alloc::string::String,
+    /// For DECLARE.
+    #[prost(message, optional, tag = "15")]
+    pub progress: ::core::option::Option<Progress>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SourceSummary {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::map_change::WriteMap;
 use crate::state::LiftFence;
-use crate::timeline::BeginTimeline;
+use crate::timeline::{BeginTimeline, Progress};
 
 fn write_map(cell: &mut Cell, text: &str) {
     let write = WriteMap { text: text.to_owned().into(), if_generation: Some(cell.state.map_generation()) };
@@ -19,8 +19,12 @@ fn pair(source: Scope, target: Scope) -> Pair {
 
 /// Returns whether that took a log entry.
 fn declare_as(pair: &mut Pair, principal: &Principal) -> Result<bool, Refusal> {
+    declare_seen(pair, principal, None)
+}
+
+fn declare_seen(pair: &mut Pair, principal: &Principal, seen: Option<Progress>) -> Result<bool, Refusal> {
     let holdings = pair.west.state.holdings_of("east").unwrap();
-    let declaration = Declaration { cell: "west".into(), history: 2, holdings };
+    let declaration = Declaration { cell: "west".into(), history: 2, holdings, seen };
     let command = pair.east.state.answer_declaration("east", principal, &declaration)?;
     Ok(command.map(|command| pair.east.run(command.into()).unwrap()).is_some())
 }
@@ -132,9 +136,7 @@ fn a_forgotten_mount_raises_the_fence_and_ends_its_locks() {
 #[test]
 fn a_reader_can_claim_data_only_after_a_restart_and_only_in_its_own_name() {
     let mut pair = pair(tree("/s"), tree("/m"));
-    pair.east.run(write("/acl/admins", "ann")).unwrap();
-    let names = AclNames { change_acl: "admins".into(), ..AclNames::default() };
-    pair.east.run(Command::SetAcl(SetAcl { path: path("/"), names, if_generation: None })).unwrap();
+    protect_root(&mut pair.east);
     declare(&mut pair);
     pair.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms: None, end: End::Switch }).unwrap();
     let (reader, other) = (Principal::anonymous(), Principal::with_checked_name("bob"));
@@ -194,21 +196,102 @@ fn after_a_restart_the_locks_in_mirrored_data_wait_for_a_declaration() {
 }
 
 #[test]
-fn a_silent_holder_costs_one_wait_which_an_operator_can_end() {
-    for is_overruled in [false, true] {
+fn only_an_operator_ends_the_wait_for_a_silent_mirror() {
+    let mut pair = pair(tree("/s"), tree("/m"));
+    declare(&mut pair);
+    for _ in 0..2 {
+        restart(&mut pair.east);
+        pass(&mut pair.east, 3_600_000);
+        assert!(!can_lock(&mut pair.east, "/s/a") && can_lock(&mut pair.east, "/own"));
+        assert_eq!(pair.east.state.awaited_holders(), ["west"]);
+    }
+    assert!(lift(&mut pair, true) && can_lock(&mut pair.east, "/s/a"));
+    restart(&mut pair.east);
+    assert!(can_lock(&mut pair.east, "/s/a") && pair.east.state.awaited_holders().is_empty());
+}
+
+fn protect_root(cell: &mut Cell) {
+    cell.run(write("/acl/admins", "ann")).unwrap();
+    let names = AclNames { change_acl: "admins".into(), ..AclNames::default() };
+    cell.run(Command::SetAcl(SetAcl { path: path("/"), names, if_generation: None })).unwrap();
+}
+
+#[test]
+fn a_reader_cannot_withhold_locks_without_a_restart_but_its_late_fail_over_counts() {
+    let mut pair = pair(tree("/s"), tree("/m"));
+    protect_root(&mut pair.east);
+    let before = pair.west.state.clone();
+    pair.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms: None, end: End::Switch }).unwrap();
+    let ahead = Progress { revision: u64::MAX, ..pair.east.state.progress() };
+    declare_seen(&mut pair, &Principal::anonymous(), Some(ahead)).unwrap();
+    assert!(can_lock(&mut pair.east, "/s/a") && !declare(&mut pair));
+
+    pair.west.state = before;
+    declare(&mut pair);
+    restart(&mut pair.east);
+    fail_over(&mut pair);
+    pass(&mut pair.east, 3_600_000);
+    declare(&mut pair);
+    assert!(pair.east.state.claims.dispute_at(&path("/s/a")).is_some());
+}
+
+/// Guarantee M-5.
+#[test]
+fn a_cell_that_is_shown_its_rollback_grants_no_lock_until_the_forgotten_ones_are_over() {
+    for (is_rolled_back, is_refilled) in [(false, false), (true, false), (true, true)] {
         let mut pair = pair(tree("/s"), tree("/m"));
+        restart(&mut pair.east);
         declare(&mut pair);
-        for _ in 0..2 {
-            restart(&mut pair.east);
-            pass(&mut pair.east, 119_000);
-            assert!(!can_lock(&mut pair.east, "/s/a"));
+        let (session, handle) = contender(&mut pair.east, "/s/a");
+        call(&mut pair.east, Operation::Grant { id: 0xa, ttl: 1_000 }).unwrap();
+        pass(&mut pair.east, 120_000);
+        let disks = pair.east.state.clone();
+        pair.east.acquire(session, handle).unwrap();
+        pair.east.release(session, handle).unwrap();
+        let seen = pair.east.state.progress();
+        if is_rolled_back {
+            pair.east.state = disks;
         }
-        match is_overruled {
-            true => assert!(lift(&mut pair, true)),
+        restart(&mut pair.east);
+        pair.east.acquire(session, handle).unwrap();
+        for number in (0..9).filter(|_| is_refilled) {
+            pair.east.run(write(&format!("/own{number}"), "")).unwrap();
+        }
+        declare_seen(&mut pair, &Principal::anonymous(), Some(seen)).unwrap();
+        pair.east.state = reloaded(&pair.east.state);
+        for (ms, is_free) in [(119_000, !is_rolled_back), (1_000, true)] {
+            pass(&mut pair.east, ms);
+            let of_etcd = call(&mut pair.east, put("k/a", 0xa)).is_ok();
+            assert_eq!(
+                [pair.east.holds(session, handle), can_lock(&mut pair.east, "/own"), of_etcd],
+                [is_free; 3]
+            );
+        }
+    }
+}
+
+/// Guarantee M-5.
+#[test]
+fn the_locks_in_a_mount_wait_for_one_partner_or_until_forgotten_ones_are_over() {
+    for is_heard in [false, true] {
+        let mut pair = Pair { east: cell(1), west: cell(2), cursor: None };
+        for (cell, map) in [
+            (&mut pair.east, "self east 0\ncell west 2 w:1"),
+            (&mut pair.west, "self west 0\ncell east 1 e:1"),
+        ] {
+            cell.run(create_directories("/s")).unwrap();
+            for state in ["closed", "active"] {
+                write_map(cell, &format!("{map}\nmount {state} west east /s\n"));
+            }
+        }
+        assert_eq!([declare(&mut pair), declare(&mut pair)], [true, false]);
+        restart(&mut pair.east);
+        pass(&mut pair.east, 119_000);
+        assert!(!can_lock(&mut pair.east, "/s/a") && can_lock(&mut pair.east, "/own"));
+        match is_heard {
+            true => assert!(declare(&mut pair)),
             false => pass(&mut pair.east, 1_000),
         }
-        assert!(can_lock(&mut pair.east, "/s/a"));
-        restart(&mut pair.east);
         assert!(can_lock(&mut pair.east, "/s/a") && pair.east.state.awaited_holders().is_empty());
     }
 }
@@ -239,9 +322,7 @@ fn a_source_that_returns_after_a_fail_over_grants_no_locks_until_it_is_a_mirror(
 #[test]
 fn an_operator_can_overrule_a_fail_over_and_a_reader_needs_a_restart_to_claim_one() {
     let mut pair = pair(tree("/s"), tree("/m"));
-    pair.east.run(write("/acl/admins", "ann")).unwrap();
-    let names = AclNames { change_acl: "admins".into(), ..AclNames::default() };
-    pair.east.run(Command::SetAcl(SetAcl { path: path("/"), names, if_generation: None })).unwrap();
+    protect_root(&mut pair.east);
     fail_over(&mut pair);
     declare(&mut pair);
     assert!(can_lock(&mut pair.east, "/s/a") && pair.east.state.rivals() == ["west"]);
@@ -294,7 +375,7 @@ fn a_mirror_tells_its_source_that_its_own_mirror_was_promoted() {
     let mut pair = pair(tree("/s"), tree("/m"));
     let holdings =
         vec![Holding { source: tree("/m"), history: 2, target: tree("/n"), tenure: Tenure::Promoted(9) }];
-    let of_north = Declaration { cell: "north".into(), history: 4, holdings };
+    let of_north = Declaration { cell: "north".into(), history: 4, holdings, seen: None };
     let command = pair.west.state.answer_declaration("west", &Principal::anonymous(), &of_north);
     pair.west.run(command.unwrap().unwrap().into()).unwrap();
     assert!(pair.west.state.has_taken_over_from("east"));

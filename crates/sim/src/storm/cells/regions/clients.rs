@@ -82,7 +82,7 @@ impl Region {
             let (tenure, mut looks) = (self.record.acquire(lock), random.random_range(0..LOOKS));
             // During a disaster, the holder keeps the lock for as long as it trusts it.
             while held.status() == LockStatus::Held && looks > 0 {
-                if !self.record.is_latest(lock, tenure, lock == APP_LOCK) {
+                if !self.record.is_latest(lock, tenure) {
                     return self.application.watch.report(format!("{lock} has two holders"));
                 }
                 sleep(LOOK).await;

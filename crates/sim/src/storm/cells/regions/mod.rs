@@ -1,5 +1,5 @@
 //! A storm with two regions: a cell with the data, one with its mirrors, and a mount over both. Clients run in both cells while
-//! these are switched, lost, restored and rolled back (guarantees I-3 to I-5, and M-2).
+//! these are switched, lost, restored and rolled back (guarantees I-3 to I-5, M-2 and M-5).
 
 mod record;
 mod clients;
@@ -27,6 +27,8 @@ use crate::storm::{CONVERGENCE_LIMIT_MS, Fault, Plan, Replica, Report, Storm, re
 const SECONDS_A_ROUND: u64 = 30;
 /// How long clients work between a backup and the disaster, or while a mirror must not change.
 const WORK_MS: u64 = 3_000;
+/// A rolled-back cell delays its locks for two minutes, by a clock that may be slow.
+const ROLLBACK_LIMIT_MS: u64 = 180_000;
 
 /// What happens to two regions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,8 +146,23 @@ impl Storm {
         }
         self.regions.record.end_excuse();
         self.regions.record.set_disaster(false);
+        self.outlast_rollback();
         self.fired(fault);
         format!("{source} was the source, and now {} is", self.regions.roles[0])
+    }
+
+    /// Waits until the locks are granted again. Clients go on only for as long as one may trust a forgotten lock, which saves time.
+    fn outlast_rollback(&mut self) {
+        let is_over = |storm: &Storm| {
+            storm.replicas.iter().filter_map(Replica::cell).all(|it| it.read(State::rollback_delay).is_none())
+        };
+        if is_over(self) {
+            return;
+        }
+        self.run_for(LOCK_DELAY_MS);
+        std::mem::take(&mut self.regions.hosts).into_values().for_each(|host| self.engine.kill(host));
+        self.demand(ROLLBACK_LIMIT_MS, "a rollback still delays the locks", is_over);
+        [EAST, WEST].into_iter().for_each(|cell| self.start_region_clients(cell));
     }
 
     fn switch_regions(&mut self) {
@@ -204,10 +221,12 @@ impl Storm {
             self.switch_regions();
         }
         self.expect_work("before a rollback");
+        // The other cell asks once a second how far this one has come.
+        self.run_for(WORK_MS);
         self.stop_region(cell);
         self.run_for(1_000);
         let copied = self.counter_in(self.regions.roles[1]);
-        self.regions.record.excuse(meanwhile != Meanwhile::Nothing);
+        self.regions.record.excuse();
         self.indexes_of(cell).zip(disks).for_each(|(replica, disk)| self.replicas[replica].disk = disk);
         self.heal();
         copied

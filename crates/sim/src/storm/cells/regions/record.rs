@@ -43,10 +43,8 @@ struct Told {
     highest: BTreeMap<Number, u64>,
     /// How often acknowledged writes were lost.
     losses: u64,
-    /// A cell that was rolled back cannot know what it had promised.
+    /// A cell that was rolled back repeats its numbers. This excuses no second holder of a lock.
     is_excused: bool,
-    /// The mirrored data had been switched away then, so the excuse does not cover its lock.
-    has_switched: bool,
     is_in_disaster: bool,
     /// How often each lock was acquired.
     tenures: BTreeMap<&'static str, u64>,
@@ -79,9 +77,8 @@ impl Record {
         told.highest.insert(Number::Counter, counter);
     }
 
-    pub(super) fn excuse(&self, has_switched: bool) {
-        let mut told = self.0.lock();
-        (told.is_excused, told.has_switched) = (true, has_switched);
+    pub(super) fn excuse(&self) {
+        self.0.lock().is_excused = true;
     }
 
     pub(super) fn end_excuse(&self) {
@@ -103,9 +100,8 @@ impl Record {
     }
 
     /// Whether a client may still trust this tenure.
-    pub(super) fn is_latest(&self, lock: &'static str, tenure: u64, is_mirrored: bool) -> bool {
-        let told = self.0.lock();
-        (told.is_excused && !(is_mirrored && told.has_switched)) || told.tenures[lock] == tenure
+    pub(super) fn is_latest(&self, lock: &'static str, tenure: u64) -> bool {
+        self.0.lock().tenures[lock] == tenure
     }
 
     pub(super) fn note(&self, activity: Activity) {
