@@ -49,18 +49,28 @@ async fn resume(client: &Client, consent: Consent, force: bool) -> Result<(Strin
         }
     }
     let (is_fenced, (undone, silent)) = (client.is_fenced().await?, client.undone_switches().await?);
+    let has_given_up = force && !consent.dry_run && !silent.is_empty();
     for (cell, error) in silent {
         let why = format!("{cell} cannot show that this cell owns its data: {error}");
         // A cell that has taken over data, and is not in the list, is not found.
         refuse_unless(force || !(is_fenced || matches!(error, Error::NotFound { .. })), &why)?;
     }
     lines.extend(redo_switches(client, &undone, consent.dry_run, force).await?);
-    let opened = if consent.dry_run { Vec::new() } else { client.reopen_mounts().await? };
+    let opened = match if consent.dry_run { Ok(Vec::new()) } else { client.reopen_mounts().await } {
+        // A cell that has only restarted has no mount to reopen, and must be able to give up a partner that is gone.
+        Err(_)
+            if force && client.cell_map().await?.mounts.iter().all(|it| it.state != MountState::Closed) =>
+        {
+            Vec::new()
+        }
+        opened => opened?,
+    };
     if (is_fenced || force) && !consent.dry_run {
         client.lift_fence().await?;
     }
     let accepts = if consent.dry_run { "would accept changes" } else { "accepts changes now" };
     lines.extend(is_fenced.then(|| format!("this cell {accepts}")));
+    lines.extend(has_given_up.then(|| "locks no longer wait for the cells that did not answer".to_owned()));
     lines.extend(opened.iter().map(|mount| format!("reopened the mount {}", mount.path)));
     let mut closed = client.cell_map().await?.mounts;
     closed.retain(|mount| mount.state == MountState::Closed);

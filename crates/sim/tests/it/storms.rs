@@ -137,6 +137,15 @@ fn a_read_that_a_minority_confirms_is_found() {
     assert!(anomalies(&report).iter().any(|anomaly| anomaly.contains("read at index")), "{report}");
 }
 
+/// Guarantee G-18. With these seeds the leader dies when the vote has moved, and the dead member is still there.
+#[test]
+fn the_next_leader_removes_the_member_that_a_spare_has_replaced() {
+    for seed in [3, 4] {
+        let report = storm(seed, &["--seconds", "3", "--faults", "voter lost for good"]);
+        assert!(anomalies(&report).is_empty(), "seed {seed}: {:?}", anomalies(&report));
+    }
+}
+
 /// Guarantee C-3.
 #[test]
 fn no_cached_read_is_stale_after_a_fail_over_in_any_phase_of_an_invalidation() {
