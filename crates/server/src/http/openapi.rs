@@ -22,7 +22,7 @@ fn document() -> Value {
     for route in ROUTES.iter() {
         paths[route.template][route.method.as_str().to_ascii_lowercase()] = operation(route, &mut schemas);
     }
-    json!({
+    let mut document = json!({
         "openapi": "3.1.0",
         "info": {
             "title": "Bramah",
@@ -35,7 +35,26 @@ fn document() -> Value {
             "schemas": schemas.take_definitions(true),
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
-    })
+    });
+    widen_integers(&mut document);
+    document
+}
+
+/// OpenAPI knows only `int32` and `int64`, and generators take any other integer for the former.
+fn widen_integers(value: &mut Value) {
+    let is_integer = |kind: &Value| {
+        kind == "integer" || kind.as_array().is_some_and(|all| all.contains(&"integer".into()))
+    };
+    match value {
+        Value::Object(schema) if schema.get("type").is_some_and(is_integer) => {
+            let is_narrow =
+                matches!(schema.get("format").and_then(Value::as_str), Some("int32" | "uint16" | "uint8"));
+            schema.insert("format".to_owned(), if is_narrow { "int32" } else { "int64" }.into());
+        }
+        Value::Object(fields) => fields.values_mut().for_each(widen_integers),
+        Value::Array(items) => items.iter_mut().for_each(widen_integers),
+        _ => {}
+    }
 }
 
 fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
@@ -61,7 +80,7 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
 fn in_path(name: &str) -> Value {
     let (description, schema) = match name {
         "path" => (
-            "The node path without its leading slash. Do not escape the other slashes.",
+            "The node path without its leading slash. The other slashes may be escaped.",
             json!({ "type": "string" }),
         ),
         "id" => ("The session ID.", json!({ "type": "integer", "minimum": 0, "maximum": i64::MAX })),

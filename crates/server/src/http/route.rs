@@ -115,11 +115,6 @@ impl Route {
 /// Decodes what [`Route::matches`] has returned.
 pub(super) fn decode_path(rest: &str) -> Result<String> {
     let path = percent_decoded(rest, "path")?;
-    if path.matches('/').count() != rest.matches('/').count() {
-        return Err(Problem::invalid(
-            "a name cannot contain a slash; write the slashes between names as `/`, and not as `%2F`",
-        ));
-    }
     Ok(if path.is_empty() { "/".to_owned() } else { path })
 }
 

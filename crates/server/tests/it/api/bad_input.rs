@@ -15,7 +15,7 @@ async fn wrong_requests_name_the_mistake_and_change_nothing() {
     let (file, transaction) = ("PUT /v1/files/a", "POST /v1/transactions");
     let cases: [(&str, &[u8], u16, &str); _] = [
         (file, &vec![0; (256 << 10) + 1], 413, "256 KiB"),
-        ("PUT /v1/files/a%2Fb", b"", 400, "%2F"),
+        ("PUT /v1/files/a%2F%2Fb", b"", 400, "empty"),
         ("PUT /v1/files/a%FF", b"", 400, "UTF-8"),
         ("PUT /v1/files/100%", b"", 400, "%25"),
         ("PUT /v1/files/a/../b", b"", 400, "invalid_argument"),

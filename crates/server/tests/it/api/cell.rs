@@ -53,6 +53,7 @@ async fn the_manual_lists_every_route_of_the_description() {
     let (document, manual) =
         (api.ask("GET /openapi.json").await.ok(), include_str!("../../../../../docs/http.md"));
     assert_eq!(document["paths"]["/v1/files/{path}"]["put"]["parameters"][1]["in"], "query");
+    assert_eq!(document["components"]["schemas"]["Counter"]["properties"]["revision"]["format"], "int64");
     for (template, operations) in document["paths"].as_object().expect("paths") {
         let row = manual.lines().find(|line| line.starts_with(&format!("| `{template}` |"))).expect(template);
         assert!(
