@@ -22,9 +22,9 @@ func normal(request, response proto.Message) proto.Message {
 	}
 	switch response := response.(type) {
 	case *pb.RangeResponse:
-		orderTies(request.(*pb.RangeRequest), response)
+		normalRange(request.(*pb.RangeRequest), response)
 	case *pb.TxnResponse:
-		orderTiesInTxn(request.(*pb.TxnRequest), response)
+		normalTxn(request.(*pb.TxnRequest), response)
 	case *pb.LeaseGrantResponse:
 		if request.(*pb.LeaseGrantRequest).ID == 0 {
 			response.ID = min(response.ID, 1)
@@ -51,7 +51,7 @@ func normal(request, response proto.Message) proto.Message {
 	return response
 }
 
-func orderTiesInTxn(request *pb.TxnRequest, response *pb.TxnResponse) {
+func normalTxn(request *pb.TxnRequest, response *pb.TxnResponse) {
 	operations := request.Failure
 	if response.Succeeded {
 		operations = request.Success
@@ -59,16 +59,22 @@ func orderTiesInTxn(request *pb.TxnRequest, response *pb.TxnResponse) {
 	for i := range min(len(operations), len(response.Responses)) {
 		asked, got := operations[i], response.Responses[i]
 		if asked.GetRequestRange() != nil && got.GetResponseRange() != nil {
-			orderTies(asked.GetRequestRange(), got.GetResponseRange())
+			normalRange(asked.GetRequestRange(), got.GetResponseRange())
 		}
 		if asked.GetRequestTxn() != nil && got.GetResponseTxn() != nil {
-			orderTiesInTxn(asked.GetRequestTxn(), got.GetResponseTxn())
+			normalTxn(asked.GetRequestTxn(), got.GetResponseTxn())
 		}
 	}
 }
 
-// orderTies sorts keys that are equal in what was sorted by, because etcd's sort is not stable.
-func orderTies(request *pb.RangeRequest, response *pb.RangeResponse) {
+// normalRange also sorts keys that are equal in what was sorted by, because etcd's sort is not stable.
+func normalRange(request *pb.RangeRequest, response *pb.RangeResponse) {
+	if request.KeysOnly {
+		// etcd 3.7 loses the lease here, which Bramah returns on purpose.
+		for _, kv := range response.Kvs {
+			kv.Lease = 0
+		}
+	}
 	if request.SortTarget == pb.RangeRequest_KEY {
 		return
 	}

@@ -141,19 +141,10 @@ fn compare(compare: pb::Compare) -> Result<Compare, Error> {
     Ok(Compare { range: range(compare.key, compare.range_end)?, target, holds_if })
 }
 
-/// A key as a read shows it. Without values, etcd reads only its index, which has no leases.
+/// A key as a read shows it. etcd 3.7 loses the lease together with the value, but clients of earlier versions rely on it.
 pub(super) fn shown(version: &Version, query: &Query) -> pb::KeyValue {
-    if !query.keys_only {
-        return version.into();
-    }
-    pb::KeyValue {
-        key: version.key.clone(),
-        create_revision: version.created,
-        mod_revision: version.revision,
-        version: version.puts,
-        value: Bytes::new(),
-        lease: if query.sort_by == SortTarget::Value { version.lease } else { 0 },
-    }
+    let shown = pb::KeyValue::from(version);
+    if query.keys_only { pb::KeyValue { value: Bytes::new(), ..shown } } else { shown }
 }
 
 /// The response to a put, a deletion or a transaction. A long one is charged to `memory` while it is built.
