@@ -180,7 +180,7 @@ pub enum Command {
     /// Create, list and verify backups, or restore a new cell from them
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Inspect the etcd keyspace, or import it from an etcd cluster
+    /// Inspect the etcd keyspace, or move to it from an etcd cluster
     #[command(subcommand)]
     Etcd(EtcdCommand),
     /// Print a shell completion script

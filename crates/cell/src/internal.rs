@@ -93,7 +93,11 @@ pub async fn lift_fence(cell: &Cell, overrules: bool, deadline: Instant) -> Resu
     propose_tagged(cell, &LiftFence { overrules }, deadline).await
 }
 
-async fn propose_tagged(
+/// Proposes a command as the replica itself. The cell must have the version for that.
+///
+/// # Errors
+/// As [`Cell::propose`].
+pub async fn propose_tagged(
     cell: &Cell,
     command: &impl Tagged,
     deadline: Instant,

@@ -28,6 +28,8 @@ pub struct Client {
     calls: SendRequest<Bytes>,
     authority: Authority,
     token: Option<HeaderValue>,
+    /// etcd counts requests by this label.
+    pub(crate) label: Option<&'static str>,
     connection: Arc<AbortOnDropHandle<()>>,
 }
 
@@ -47,7 +49,7 @@ pub struct Responses<M> {
 }
 
 /// What the transport reports. A call that fails so may have been done.
-fn broken(error: impl fmt::Display) -> Status {
+pub(crate) fn broken(error: impl fmt::Display) -> Status {
     Status::new(Code::Unavailable, error)
 }
 
@@ -64,7 +66,7 @@ impl Client {
         let (calls, connection) = settings.enable_push(false).handshake(stream).await.map_err(broken)?;
         // Each call reports the error of the connection.
         let connection = Arc::new(AbortOnDropHandle::new(tokio::spawn(async { drop(connection.await) })));
-        Ok(Client { calls, authority, token: None, connection })
+        Ok(Client { calls, authority, token: None, label: None, connection })
     }
 
     /// Connects to `host:port` over TCP, without TLS.
@@ -145,6 +147,9 @@ impl Client {
         headers.insert(TE, HeaderValue::from_static("trailers"));
         if let Some(token) = &self.token {
             headers.insert("token", token.clone());
+        }
+        if let Some(label) = self.label {
+            headers.insert("client-api-version", HeaderValue::from_static(label));
         }
         Ok(head)
     }

@@ -18,6 +18,8 @@ pub mod escape;
 mod key_value;
 mod client;
 pub mod snapshot;
+#[doc(hidden)]
+pub mod moving;
 
 pub use client::{Client, Requests, Responses};
 pub use key_value::hash_kv;

@@ -8,6 +8,14 @@ use crate::pb;
 #[derive(Debug)]
 pub struct Typed<Request, Response>(pub Method, PhantomData<fn(Request) -> Response>);
 
+impl<Request, Response> Clone for Typed<Request, Response> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<Request, Response> Copy for Typed<Request, Response> {}
+
 macro_rules! methods {
     ($($name:ident, $typed:ident: $request:ident -> $response:ident, $path:literal, [$($gateway:literal),*];)*) => {
         /// A method of the etcd API.

@@ -139,10 +139,19 @@ impl State {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
+            | Op::NoteProgress(_)
+            | Op::Move(_)
             | Op::LiftFence(_) => false,
         };
         batch.requests.iter().any(is_long)
             || self.keyspace.may_take_long(keyspace_calls(&batch.requests), batch.time_ms.max(self.time_ms))
+    }
+
+    /// The same for an entry that may have tagged commands.
+    #[doc(hidden)]
+    pub fn entry_may_take_long(&self, entry: &LogEntry) -> bool {
+        entry.tagged.iter().any(|(_, op)| matches!(op, Op::Move(step) if step.may_take_long()))
+            || self.may_take_long(&entry.batch)
     }
 
     /// Applies a request as if it were alone in a log entry.
@@ -330,6 +339,8 @@ impl State {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
+            | Op::NoteProgress(_)
+            | Op::Move(_)
             | Op::LiftFence(_) => Ok(()),
         }
     }
@@ -355,6 +366,14 @@ impl State {
             }
             Op::LiftFence(lift) => {
                 lift.apply(self)?;
+                Reply::DONE
+            }
+            Op::NoteProgress(note) => {
+                note.apply(self);
+                Reply::DONE
+            }
+            Op::Move(step) => {
+                step.apply(self, effects)?;
                 Reply::DONE
             }
             Op::BeginTimeline(begin) => {

@@ -169,7 +169,7 @@ impl Request {
     pub fn encode_with(&self, conditions: &Conditions) -> Result<Vec<u8>, BatchError> {
         check_rules(self, 0)?;
         let encoded = with_conditions(postcard::to_stdvec(self).map_err(encoding)?, conditions)?;
-        check_length_of(&self.command, encoded.len())?;
+        check_length_of(matches!(self.command, Command::Keyspace(_)), encoded.len())?;
         Ok(encoded)
     }
 
@@ -189,7 +189,7 @@ pub fn encode_tagged(
 ) -> Result<Vec<u8>, BatchError> {
     let encoded = tagged::encode(identity, command).map_err(|why| BatchError::Encoding { why })?;
     let encoded = with_conditions(encoded, conditions)?;
-    check_length_of(&PLACEHOLDER, encoded.len())?;
+    check_length_of(tagged::is_large(command), encoded.len())?;
     Ok(encoded)
 }
 
@@ -379,6 +379,8 @@ pub fn decode_touching(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
                 | Op::RecordLapses(_)
                 | Op::BeginTimeline(_)
                 | Op::SetSpare(_)
+                | Op::NoteProgress(_)
+                | Op::Move(_)
                 | Op::LiftFence(_),
             ) => {}
             Some(_) => return Err(BatchError::BadRequest { index, why: "caches do not know it".to_owned() }),
@@ -460,7 +462,9 @@ impl Decoded {
             return Err(bad(format!("{} bytes follow it", rest.len())));
         }
         check_rules(&request, index)?;
-        check_length_of(&request.command, encoded.len())?;
+        let has_keys =
+            matches!(request.command, Command::Keyspace(_)) || matches!(tagged.as_deref(), Some(Op::Move(_)));
+        check_length_of(has_keys, encoded.len())?;
         Ok(Decoded { request, conditions, tagged })
     }
 
@@ -487,8 +491,8 @@ fn check_request_length(bytes: usize) -> Result<(), BatchError> {
     if bytes > MAX_LARGE_CALL_BYTES { Err(BatchError::RequestTooLarge { bytes }) } else { Ok(()) }
 }
 
-fn check_length_of(command: &Command, bytes: usize) -> Result<(), BatchError> {
-    match bytes <= MAX_REQUEST_BYTES || matches!(command, Command::Keyspace(_)) {
+fn check_length_of(has_keys: bool, bytes: usize) -> Result<(), BatchError> {
+    match bytes <= MAX_REQUEST_BYTES || has_keys {
         true => check_request_length(bytes),
         false => Err(BatchError::RequestTooLarge { bytes }),
     }

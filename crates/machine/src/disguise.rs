@@ -80,6 +80,8 @@ impl Request {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
+            | Op::NoteProgress(_)
+            | Op::Move(_)
             | Op::LiftFence(_) => identity,
             // No answer is kept, because the position of the mirror reveals a duplicate.
             Op::Mirror(_) | Op::MalformedMirror => match identity {

@@ -27,3 +27,10 @@ pub use crate::tagged::Tagged;
 pub use crate::timeline::{BeginTimeline, Timelines};
 pub use crate::version::LAPSE_VERSION;
 pub use crate::{caching, mirror, planted};
+
+/// A live move from etcd.
+pub mod moving {
+    pub use crate::keyspace::changes::{Change, MAX_CHANGES, UNKNOWN_TTL, condensed};
+    pub use crate::keyspace::link::{Link, Phase};
+    pub use crate::state::{Move, MoveStep};
+}

@@ -63,6 +63,7 @@ impl State {
         self.spares.clear();
         self.close_mounts();
         self.pause_mirrors();
+        self.doubt_etcd_link();
         // The ends of the sessions have counted, too.
         let count = count.max(self.highest_count() + 2);
         // Older rules allow an import only at the first revision.

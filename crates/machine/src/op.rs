@@ -3,8 +3,8 @@
 use crate::command::SetSpare;
 use crate::command::{RecordLapses, RevokeSession};
 use crate::map_change::WriteMap;
-use crate::mirror::MirrorCommand;
-use crate::state::LiftFence;
+use crate::mirror::{MirrorCommand, NoteProgress};
+use crate::state::{LiftFence, Move};
 use crate::timeline::BeginTimeline;
 use crate::{Command, RaiseVersion};
 
@@ -32,4 +32,6 @@ pub(crate) enum Op<C = Command> {
     BeginTimeline(BeginTimeline),
     SetSpare(SetSpare),
     LiftFence(LiftFence),
+    NoteProgress(Box<NoteProgress>),
+    Move(Box<Move>),
 }

@@ -94,6 +94,8 @@ impl State {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
+            | Op::NoteProgress(_)
+            | Op::Move(_)
             | Op::LiftFence(_) => Ok(()),
         }
     }

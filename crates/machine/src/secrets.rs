@@ -118,6 +118,8 @@ fn without_secret(encoded: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
         | Op::RecordLapses(_)
         | Op::BeginTimeline(_)
         | Op::SetSpare(_)
+        | Op::NoteProgress(_)
+        | Op::Move(_)
         | Op::LiftFence(_) => return Ok(None),
     };
     Request { identity, command }.encode_with(&conditions.unwrap_or_default()).map(Some)

@@ -385,13 +385,10 @@ impl State {
             history,
             timelines,
             spares: spares.into(),
-            cell_map: Arc::default(),
-            has_fence: false,
-            claims: Arc::default(),
-            mirrors: Default::default(),
             work_left: 0,
             compares_left: 0,
-            acting: None,
+            // The rest is derived from internal files.
+            ..State::new()
         };
         state.follow_root_generation();
         state.load_internal_files().map_err(|broken| SnapshotError::Impossible { broken })?;

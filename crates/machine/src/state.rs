@@ -5,6 +5,7 @@ pub(crate) mod counts;
 mod standby;
 mod restarts;
 mod handles;
+mod moving;
 mod keyspace;
 mod lock_delays;
 mod locks;
@@ -15,6 +16,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 pub use self::fence::LiftFence;
+pub use self::moving::{Move, MoveStep};
 pub use self::standby::Standby;
 use crate::acl::Principal;
 use crate::cell_map::CellMap;
@@ -71,6 +73,8 @@ pub struct State {
     pub(crate) cell_map: Arc<CellMap>,
     /// Derived from its file in the tree.
     pub(crate) has_fence: bool,
+    /// Derived from its file in the tree.
+    pub(crate) etcd_link: Option<Arc<crate::keyspace::link::Link>>,
     /// Derived from their files in the tree.
     pub(crate) mirrors: Mirrors,
     /// Derived from the records of holders in the tree.
@@ -110,6 +114,7 @@ impl State {
             spares: imbl::Vector::new(),
             cell_map: Arc::default(),
             has_fence: false,
+            etcd_link: None,
             claims: Arc::default(),
             mirrors: Mirrors::default(),
             work_left: WORK_PER_ENTRY,
@@ -290,6 +295,7 @@ impl State {
     pub(crate) fn load_internal_files(&mut self) -> Result<(), String> {
         self.load_fence();
         self.load_claims();
+        self.load_etcd_link()?;
         self.load_cell_map()?;
         self.load_mirrors()
     }

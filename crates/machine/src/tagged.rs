@@ -13,8 +13,9 @@ use serde::de::DeserializeOwned;
 
 use crate::Identity;
 use crate::command::{RecordLapses, RevokeSession, SetSpare};
+use crate::mirror::NoteProgress;
 use crate::op::Op;
-use crate::state::LiftFence;
+use crate::state::{LiftFence, Move};
 use crate::timeline::BeginTimeline;
 
 /// From this cell version on, a request may have a tagged command.
@@ -49,6 +50,14 @@ impl Tagged for LiftFence {
     const TAG: u32 = 5;
 }
 
+impl Tagged for NoteProgress {
+    const TAG: u32 = 6;
+}
+
+impl Tagged for Move {
+    const TAG: u32 = 7;
+}
+
 type Decoder = fn(&[u8]) -> Result<Op, String>;
 
 /// The commands that this binary knows. Each row is `(T::TAG, |bytes| arguments(bytes).map(Op::…))`.
@@ -58,6 +67,8 @@ const COMMANDS: &[(u32, Decoder)] = &[
     (BeginTimeline::TAG, |bytes| arguments(bytes).map(Op::BeginTimeline)),
     (SetSpare::TAG, |bytes| arguments(bytes).map(Op::SetSpare)),
     (LiftFence::TAG, |bytes| arguments(bytes).map(Op::LiftFence)),
+    (NoteProgress::TAG, |bytes| arguments(bytes).map(|note| Op::NoteProgress(Box::new(note)))),
+    (Move::TAG, |bytes| arguments(bytes).map(|step| Op::Move(Box::new(step)))),
     #[cfg(test)]
     (tests::Probe::TAG, |bytes| arguments(bytes).map(|tests::Probe(bytes)| Op::SetCapacity(bytes))),
 ];
@@ -79,6 +90,11 @@ pub(crate) fn encode<T: Tagged>(identity: &Identity, command: &T) -> Result<Vec<
     decoder(T::TAG)?;
     let arguments = postcard::to_stdvec(command).map_err(|error| error.to_string())?;
     postcard::to_stdvec(&(identity, MARKER, T::TAG, arguments)).map_err(|error| error.to_string())
+}
+
+/// Whether a command may be as large as a call of the keyspace.
+pub(crate) fn is_large<T: Tagged>(_: &T) -> bool {
+    T::TAG == Move::TAG
 }
 
 /// The sender of an encoded request and the bytes of its command, if that is tagged.

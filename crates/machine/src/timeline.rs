@@ -32,8 +32,8 @@ pub(crate) struct Restart {
 }
 
 /// How far a cell has come. Another cell keeps this for it, where a rollback does not reach (guarantee M-5).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "internal")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
 pub struct Progress {
     /// The id of the history.
     pub history: u64,

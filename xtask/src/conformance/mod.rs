@@ -6,9 +6,11 @@ mod etcdctl;
 mod secured;
 mod coredns;
 mod moving;
+mod live_move;
 mod regions;
 mod python_clients;
 mod rust_client;
+mod java_client;
 mod patroni;
 mod kubernetes_tests;
 mod control_plane;
@@ -54,11 +56,14 @@ const SUITES: &[Suite] = &[
     Suite { name: "secured", run: secured::run, cost: Cost::Small },
     Suite { name: "coredns", run: coredns::run, cost: Cost::Small },
     Suite { name: "moving", run: moving::run, cost: Cost::Small },
+    Suite { name: "live-move", run: live_move::run, cost: Cost::Small },
     Suite { name: "regions", run: regions::run, cost: Cost::Small },
     ETCD3GW,
     Suite { name: "tooz", run: python_clients::tooz, cost: Cost::Small },
     Suite { name: "python-etcd3", run: python_clients::etcd3, cost: Cost::Small },
     Suite { name: "rust-client", run: rust_client::run, cost: Cost::Small },
+    Suite { name: "java-client", run: java_client::run, cost: Cost::Small },
+    Suite { name: "patroni-move", run: patroni::moved, cost: Cost::Large },
     Suite { name: "patroni", run: patroni::run, cost: Cost::Large },
     Suite { name: "kubernetes-storage", run: kubernetes_tests::storage, cost: Cost::Large },
     Suite { name: "kubernetes-integration", run: kubernetes_tests::integration, cost: Cost::Large },

@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 
+use super::live_move::Pair;
 use crate::http;
 use crate::ports::free_addresses;
 use crate::processes::{Output, Process};
 use crate::suite::programs::{self, isolated, port, within};
 use crate::suite::setting::Setting;
-use crate::suite::stores::Cluster;
+use crate::suite::stores::{Cluster, Store};
 use crate::suite::tally::{Missing, Tally};
 
 /// The shortest time that Patroni accepts for the lease of a primary.
@@ -74,6 +75,42 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         servers.replicates(0, 4)
     })?;
     tally.step("the replicas of the cell hold the same history", || cluster.same_history())
+}
+
+/// Patroni begins on etcd, and keeps its primary through a live move to the cell and back.
+pub(super) fn moved(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    if let Store::Etcd(_) = setting.store {
+        tally.leave_out(&[("the live move", "it is a command of Bramah")]);
+        return Ok(());
+    }
+    let mut servers = Servers::install(setting)?;
+    let etcd = Cluster::start(&setting.etcd()?, &setting.folder.join("etcd"), 3)?;
+    servers.configure(&etcd)?;
+    tally.step("two servers run on etcd", || {
+        servers.start(0)?;
+        servers.is(0, "primary")?;
+        servers.sql(0, "create table rows (number int)")?;
+        servers.start(1)?;
+        servers.replicates(0, 1)
+    })?;
+    let timeline =
+        |servers: &Servers| anyhow::Ok(http::get(&servers.addresses[0], "/primary")?["timeline"].take());
+    let (first, mut pair) =
+        (timeline(&servers)?, tally.step("bramah etcd follow", || Pair::follow(setting, etcd))?);
+    tally.step("they reload their settings with the addresses of the cell", || {
+        servers.configure(&pair.cell)?;
+        servers.control("reload shop --force").map(drop)
+    })?;
+    for (order, rows) in [("switch", 2), ("switch --back", 3)] {
+        tally.step(order, || within(60, || pair.order(order)))?;
+        tally.step("the primary stays for longer than its lease when leaders are killed", || {
+            pair.kill_leaders()?;
+            servers.stays_primary(0, TTL + 5)?;
+            ensure!(timeline(&servers)? == first, "it was promoted anew");
+            servers.replicates(0, rows)
+        })?;
+    }
+    Ok(())
 }
 
 impl Servers {

@@ -122,6 +122,17 @@ impl Cluster {
 
     /// Starts the members that do not run, and waits until all serve.
     pub(crate) fn revive(&mut self) -> Result<()> {
+        self.spawn_missing()?;
+        self.until_serving()
+    }
+
+    /// Kills a member with SIGKILL, and starts it again at once.
+    pub(crate) fn crash(&mut self, index: usize) -> Result<()> {
+        self.processes[index] = None;
+        self.spawn_missing()
+    }
+
+    fn spawn_missing(&mut self) -> Result<()> {
         for (index, process) in self.processes.iter_mut().enumerate().filter(|(_, process)| process.is_none())
         {
             let mut command = isolated(self.store.program(), &self.folder);
@@ -130,6 +141,10 @@ impl Cluster {
             let log = self.folder.join(format!("member-{}.log", index + 1));
             *process = Some(Process::start(command, &log, Output::Log)?);
         }
+        Ok(())
+    }
+
+    fn until_serving(&self) -> Result<()> {
         // An error inside of `Ok` ends the wait at once.
         let serves = within(60, || match self.all_alive() {
             Ok(()) => (0..self.members.len()).try_for_each(|index| self.revision(index).map(drop)).map(Ok),

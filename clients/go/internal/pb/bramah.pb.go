@@ -6240,6 +6240,7 @@ type StatusReply struct {
 	EtcdPort           uint32                 `protobuf:"varint,40,opt,name=etcd_port,json=etcdPort,proto3" json:"etcd_port,omitempty"`
 	LeaderPriority     *uint32                `protobuf:"varint,41,opt,name=leader_priority,json=leaderPriority,proto3,oneof" json:"leader_priority,omitempty"`
 	NotPreferredReason string                 `protobuf:"bytes,42,opt,name=not_preferred_reason,json=notPreferredReason,proto3" json:"not_preferred_reason,omitempty"`
+	EtcdMove           *EtcdMove              `protobuf:"bytes,43,opt,name=etcd_move,json=etcdMove,proto3" json:"etcd_move,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -6568,6 +6569,13 @@ func (x *StatusReply) GetNotPreferredReason() string {
 	return ""
 }
 
+func (x *StatusReply) GetEtcdMove() *EtcdMove {
+	if x != nil {
+		return x.EtcdMove
+	}
+	return nil
+}
+
 type PeerLink struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Replica            uint64                 `protobuf:"varint,1,opt,name=replica,proto3" json:"replica,omitempty"`
@@ -6808,6 +6816,98 @@ func (x *KeyspaceStatus) GetImporting() bool {
 	return false
 }
 
+type EtcdMove struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	State            string                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
+	Addresses        []string               `protobuf:"bytes,2,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	Lag              uint64                 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`
+	ComparedRevision uint64                 `protobuf:"varint,4,opt,name=compared_revision,json=comparedRevision,proto3" json:"compared_revision,omitempty"`
+	Differs          bool                   `protobuf:"varint,5,opt,name=differs,proto3" json:"differs,omitempty"`
+	Problem          string                 `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	GivenUp          string                 `protobuf:"bytes,7,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *EtcdMove) Reset() {
+	*x = EtcdMove{}
+	mi := &file_bramah_v1_bramah_proto_msgTypes[76]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EtcdMove) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EtcdMove) ProtoMessage() {}
+
+func (x *EtcdMove) ProtoReflect() protoreflect.Message {
+	mi := &file_bramah_v1_bramah_proto_msgTypes[76]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EtcdMove.ProtoReflect.Descriptor instead.
+func (*EtcdMove) Descriptor() ([]byte, []int) {
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{76}
+}
+
+func (x *EtcdMove) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *EtcdMove) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+func (x *EtcdMove) GetLag() uint64 {
+	if x != nil {
+		return x.Lag
+	}
+	return 0
+}
+
+func (x *EtcdMove) GetComparedRevision() uint64 {
+	if x != nil {
+		return x.ComparedRevision
+	}
+	return 0
+}
+
+func (x *EtcdMove) GetDiffers() bool {
+	if x != nil {
+		return x.Differs
+	}
+	return false
+}
+
+func (x *EtcdMove) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *EtcdMove) GetGivenUp() string {
+	if x != nil {
+		return x.GivenUp
+	}
+	return ""
+}
+
 type Warning struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	About         string                 `protobuf:"bytes,1,opt,name=about,proto3" json:"about,omitempty"`
@@ -6818,7 +6918,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[76]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6830,7 +6930,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[76]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6843,7 +6943,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{76}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Warning) GetAbout() string {
@@ -6874,7 +6974,7 @@ type ScheduledBackups struct {
 
 func (x *ScheduledBackups) Reset() {
 	*x = ScheduledBackups{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[77]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6886,7 +6986,7 @@ func (x *ScheduledBackups) String() string {
 func (*ScheduledBackups) ProtoMessage() {}
 
 func (x *ScheduledBackups) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[77]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6899,7 +6999,7 @@ func (x *ScheduledBackups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduledBackups.ProtoReflect.Descriptor instead.
 func (*ScheduledBackups) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{77}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ScheduledBackups) GetNewest() string {
@@ -6955,7 +7055,7 @@ type ElectionTimes struct {
 
 func (x *ElectionTimes) Reset() {
 	*x = ElectionTimes{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6967,7 +7067,7 @@ func (x *ElectionTimes) String() string {
 func (*ElectionTimes) ProtoMessage() {}
 
 func (x *ElectionTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6980,7 +7080,7 @@ func (x *ElectionTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectionTimes.ProtoReflect.Descriptor instead.
 func (*ElectionTimes) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{78}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ElectionTimes) GetHeartbeatUs() uint64 {
@@ -7015,7 +7115,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7027,7 +7127,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7040,7 +7140,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{79}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Traffic) GetWrites() []uint64 {
@@ -7084,7 +7184,7 @@ type ChangeMembersRequest struct {
 
 func (x *ChangeMembersRequest) Reset() {
 	*x = ChangeMembersRequest{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7096,7 +7196,7 @@ func (x *ChangeMembersRequest) String() string {
 func (*ChangeMembersRequest) ProtoMessage() {}
 
 func (x *ChangeMembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7109,7 +7209,7 @@ func (x *ChangeMembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembersRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembersRequest) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{80}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ChangeMembersRequest) GetDeadlineMs() uint32 {
@@ -7253,7 +7353,7 @@ type MemberAddresses struct {
 
 func (x *MemberAddresses) Reset() {
 	*x = MemberAddresses{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7265,7 +7365,7 @@ func (x *MemberAddresses) String() string {
 func (*MemberAddresses) ProtoMessage() {}
 
 func (x *MemberAddresses) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7278,7 +7378,7 @@ func (x *MemberAddresses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberAddresses.ProtoReflect.Descriptor instead.
 func (*MemberAddresses) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{81}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *MemberAddresses) GetReplica() uint64 {
@@ -7311,7 +7411,7 @@ type ReplicaNumbers struct {
 
 func (x *ReplicaNumbers) Reset() {
 	*x = ReplicaNumbers{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7323,7 +7423,7 @@ func (x *ReplicaNumbers) String() string {
 func (*ReplicaNumbers) ProtoMessage() {}
 
 func (x *ReplicaNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7336,7 +7436,7 @@ func (x *ReplicaNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNumbers.ProtoReflect.Descriptor instead.
 func (*ReplicaNumbers) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{82}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ReplicaNumbers) GetReplicas() []uint64 {
@@ -7356,7 +7456,7 @@ type ReplaceMember struct {
 
 func (x *ReplaceMember) Reset() {
 	*x = ReplaceMember{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7368,7 +7468,7 @@ func (x *ReplaceMember) String() string {
 func (*ReplaceMember) ProtoMessage() {}
 
 func (x *ReplaceMember) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7381,7 +7481,7 @@ func (x *ReplaceMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceMember.ProtoReflect.Descriptor instead.
 func (*ReplaceMember) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{83}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ReplaceMember) GetOld() uint64 {
@@ -7408,7 +7508,7 @@ type ChangeMembersReply struct {
 
 func (x *ChangeMembersReply) Reset() {
 	*x = ChangeMembersReply{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7420,7 +7520,7 @@ func (x *ChangeMembersReply) String() string {
 func (*ChangeMembersReply) ProtoMessage() {}
 
 func (x *ChangeMembersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7433,7 +7533,7 @@ func (x *ChangeMembersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembersReply.ProtoReflect.Descriptor instead.
 func (*ChangeMembersReply) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{84}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ChangeMembersReply) GetFailure() *Failure {
@@ -7980,7 +8080,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x0e_current_valueB\a\n" +
 	"\x05_part\"'\n" +
 	"\rStatusRequest\x12\x16\n" +
-	"\x06digest\x18\x01 \x01(\bR\x06digest\"\xb8\f\n" +
+	"\x06digest\x18\x01 \x01(\bR\x06digest\"\xea\f\n" +
 	"\vStatusReply\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\tR\x04cell\x12\x17\n" +
 	"\acell_id\x18\x02 \x01(\x06R\x06cellId\x12\x18\n" +
@@ -8024,7 +8124,8 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x13certificate_expires\x18' \x01(\x04R\x12certificateExpires\x12\x1b\n" +
 	"\tetcd_port\x18( \x01(\rR\betcdPort\x12,\n" +
 	"\x0fleader_priority\x18) \x01(\rH\x03R\x0eleaderPriority\x88\x01\x01\x120\n" +
-	"\x14not_preferred_reason\x18* \x01(\tR\x12notPreferredReasonB\t\n" +
+	"\x14not_preferred_reason\x18* \x01(\tR\x12notPreferredReason\x120\n" +
+	"\tetcd_move\x18+ \x01(\v2\x13.bramah.v1.EtcdMoveR\betcdMoveB\t\n" +
 	"\a_digestB\n" +
 	"\n" +
 	"\b_sync_usB\v\n" +
@@ -8056,7 +8157,15 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x05roles\x18\t \x01(\x04R\x05roles\x12!\n" +
 	"\fauth_enabled\x18\n" +
 	" \x01(\bR\vauthEnabled\x12\x1c\n" +
-	"\timporting\x18\v \x01(\bR\timporting\"3\n" +
+	"\timporting\x18\v \x01(\bR\timporting\"\xcc\x01\n" +
+	"\bEtcdMove\x12\x14\n" +
+	"\x05state\x18\x01 \x01(\tR\x05state\x12\x1c\n" +
+	"\taddresses\x18\x02 \x03(\tR\taddresses\x12\x10\n" +
+	"\x03lag\x18\x03 \x01(\x04R\x03lag\x12+\n" +
+	"\x11compared_revision\x18\x04 \x01(\x04R\x10comparedRevision\x12\x18\n" +
+	"\adiffers\x18\x05 \x01(\bR\adiffers\x12\x18\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\x12\x19\n" +
+	"\bgiven_up\x18\a \x01(\tR\agivenUp\"3\n" +
 	"\aWarning\x12\x14\n" +
 	"\x05about\x18\x01 \x01(\tR\x05about\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\"\xe1\x01\n" +
@@ -8126,7 +8235,7 @@ func file_bramah_v1_bramah_proto_rawDescGZIP() []byte {
 }
 
 var file_bramah_v1_bramah_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_bramah_v1_bramah_proto_msgTypes = make([]protoimpl.MessageInfo, 85)
+var file_bramah_v1_bramah_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
 var file_bramah_v1_bramah_proto_goTypes = []any{
 	(Kind)(0),                       // 0: bramah.v1.Kind
 	(Event_Kind)(0),                 // 1: bramah.v1.Event.Kind
@@ -8210,15 +8319,16 @@ var file_bramah_v1_bramah_proto_goTypes = []any{
 	(*StatusReply)(nil),             // 79: bramah.v1.StatusReply
 	(*PeerLink)(nil),                // 80: bramah.v1.PeerLink
 	(*KeyspaceStatus)(nil),          // 81: bramah.v1.KeyspaceStatus
-	(*Warning)(nil),                 // 82: bramah.v1.Warning
-	(*ScheduledBackups)(nil),        // 83: bramah.v1.ScheduledBackups
-	(*ElectionTimes)(nil),           // 84: bramah.v1.ElectionTimes
-	(*Traffic)(nil),                 // 85: bramah.v1.Traffic
-	(*ChangeMembersRequest)(nil),    // 86: bramah.v1.ChangeMembersRequest
-	(*MemberAddresses)(nil),         // 87: bramah.v1.MemberAddresses
-	(*ReplicaNumbers)(nil),          // 88: bramah.v1.ReplicaNumbers
-	(*ReplaceMember)(nil),           // 89: bramah.v1.ReplaceMember
-	(*ChangeMembersReply)(nil),      // 90: bramah.v1.ChangeMembersReply
+	(*EtcdMove)(nil),                // 82: bramah.v1.EtcdMove
+	(*Warning)(nil),                 // 83: bramah.v1.Warning
+	(*ScheduledBackups)(nil),        // 84: bramah.v1.ScheduledBackups
+	(*ElectionTimes)(nil),           // 85: bramah.v1.ElectionTimes
+	(*Traffic)(nil),                 // 86: bramah.v1.Traffic
+	(*ChangeMembersRequest)(nil),    // 87: bramah.v1.ChangeMembersRequest
+	(*MemberAddresses)(nil),         // 88: bramah.v1.MemberAddresses
+	(*ReplicaNumbers)(nil),          // 89: bramah.v1.ReplicaNumbers
+	(*ReplaceMember)(nil),           // 90: bramah.v1.ReplaceMember
+	(*ChangeMembersReply)(nil),      // 91: bramah.v1.ChangeMembersReply
 }
 var file_bramah_v1_bramah_proto_depIdxs = []int32{
 	13,  // 0: bramah.v1.SessionRequest.open:type_name -> bramah.v1.OpenSession
@@ -8332,35 +8442,36 @@ var file_bramah_v1_bramah_proto_depIdxs = []int32{
 	5,   // 108: bramah.v1.Failure.reason:type_name -> bramah.v1.Failure.Reason
 	17,  // 109: bramah.v1.StatusReply.leader:type_name -> bramah.v1.Leader
 	18,  // 110: bramah.v1.StatusReply.members:type_name -> bramah.v1.Member
-	82,  // 111: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
-	83,  // 112: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
-	84,  // 113: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
-	85,  // 114: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
+	83,  // 111: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
+	84,  // 112: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
+	85,  // 113: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
+	86,  // 114: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
 	81,  // 115: bramah.v1.StatusReply.keyspace:type_name -> bramah.v1.KeyspaceStatus
 	80,  // 116: bramah.v1.StatusReply.links:type_name -> bramah.v1.PeerLink
-	87,  // 117: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
-	88,  // 118: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
-	88,  // 119: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
-	88,  // 120: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
-	89,  // 121: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
-	87,  // 122: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
-	88,  // 123: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
-	87,  // 124: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
-	77,  // 125: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
-	18,  // 126: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
-	6,   // 127: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
-	20,  // 128: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
-	78,  // 129: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
-	86,  // 130: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
-	15,  // 131: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
-	21,  // 132: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
-	79,  // 133: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
-	90,  // 134: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
-	131, // [131:135] is the sub-list for method output_type
-	127, // [127:131] is the sub-list for method input_type
-	127, // [127:127] is the sub-list for extension type_name
-	127, // [127:127] is the sub-list for extension extendee
-	0,   // [0:127] is the sub-list for field type_name
+	82,  // 117: bramah.v1.StatusReply.etcd_move:type_name -> bramah.v1.EtcdMove
+	88,  // 118: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
+	89,  // 119: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
+	89,  // 120: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
+	89,  // 121: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
+	90,  // 122: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
+	88,  // 123: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
+	89,  // 124: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
+	88,  // 125: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
+	77,  // 126: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
+	18,  // 127: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
+	6,   // 128: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
+	20,  // 129: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
+	78,  // 130: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
+	87,  // 131: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
+	15,  // 132: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
+	21,  // 133: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
+	79,  // 134: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
+	91,  // 135: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
+	132, // [132:136] is the sub-list for method output_type
+	128, // [128:132] is the sub-list for method input_type
+	128, // [128:128] is the sub-list for extension type_name
+	128, // [128:128] is the sub-list for extension extendee
+	0,   // [0:128] is the sub-list for field type_name
 }
 
 func init() { file_bramah_v1_bramah_proto_init() }
@@ -8456,8 +8567,8 @@ func file_bramah_v1_bramah_proto_init() {
 	file_bramah_v1_bramah_proto_msgTypes[71].OneofWrappers = []any{}
 	file_bramah_v1_bramah_proto_msgTypes[73].OneofWrappers = []any{}
 	file_bramah_v1_bramah_proto_msgTypes[74].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[77].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[80].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[78].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[81].OneofWrappers = []any{
 		(*ChangeMembersRequest_Add)(nil),
 		(*ChangeMembersRequest_Promote)(nil),
 		(*ChangeMembersRequest_Demote)(nil),
@@ -8472,7 +8583,7 @@ func file_bramah_v1_bramah_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_bramah_v1_bramah_proto_rawDesc), len(file_bramah_v1_bramah_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   85,
+			NumMessages:   86,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

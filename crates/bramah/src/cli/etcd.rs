@@ -41,6 +41,78 @@ pub enum EtcdCommand {
     },
     /// Import etcd's data into the cell's unused keyspace, with all revisions, leases, users and roles
     Import(ImportArgs),
+    /// Keep a copy of a running etcd, and pass the calls of etcd's clients on to it
+    Follow(EtcdSource),
+    /// Take over from the etcd that the cell follows, fence it, and keep it current as a standby
+    Switch {
+        /// Put etcd in charge again
+        #[arg(long)]
+        back: bool,
+        /// Switch although clients may still use etcd directly
+        #[arg(long, conflicts_with = "back")]
+        force: bool,
+        /// The etcd user to authenticate as.
+        #[command(flatten)]
+        user: EtcdUser,
+    },
+    /// End the link with etcd, which stays fenced
+    Finish {
+        /// Empty the keyspace for another try, while etcd is in charge
+        #[arg(long)]
+        discard: bool,
+        /// The etcd user to authenticate as.
+        #[command(flatten)]
+        user: EtcdUser,
+    },
+    /// Lift the fence of an etcd without the cell, which must have stopped for good
+    Unfence(EtcdSource),
+}
+
+/// A running etcd.
+#[derive(Debug, Args)]
+pub struct EtcdSource {
+    /// A member of the etcd cluster, such as https://10.0.0.1:2379
+    #[arg(long, value_name = "URL", value_parser = parse_url)]
+    pub from: EtcdUrl,
+    /// PEM file with the CA that signed etcd's certificate [default: the system's trusted CAs]
+    #[arg(long, value_name = "FILE", value_parser = parse_path())]
+    pub from_ca_file: Option<PathBuf>,
+    /// PEM file with a client certificate to present to etcd
+    #[arg(long, value_name = "FILE", value_parser = parse_path())]
+    pub from_cert_file: Option<PathBuf>,
+    /// PEM file with that certificate's private key [default: the certificate file]
+    #[arg(long, value_name = "FILE", requires = "from_cert_file", value_parser = parse_path())]
+    pub from_cert_key_file: Option<PathBuf>,
+    /// Authenticate to etcd as this user, who needs the root role
+    #[arg(long, value_name = "NAME", requires = "from_password_file")]
+    pub from_user: Option<String>,
+    /// File with that user's password
+    #[arg(long, value_name = "FILE", requires = "from_user", value_parser = parse_path())]
+    pub from_password_file: Option<PathBuf>,
+}
+
+impl From<EtcdSource> for ImportArgs {
+    fn from(source: EtcdSource) -> ImportArgs {
+        let EtcdSource {
+            from,
+            from_ca_file,
+            from_cert_file,
+            from_cert_key_file,
+            from_user,
+            from_password_file,
+        } = source;
+        let (from, file, fence) = (Some(from), None, false);
+        ImportArgs {
+            from,
+            file,
+            fence,
+            from_ca_file,
+            from_cert_file,
+            from_cert_key_file,
+            from_user,
+            from_password_file,
+        }
+    }
 }
 
 /// An etcd user.
@@ -64,6 +136,9 @@ pub struct ImportArgs {
     /// A file from `etcdctl snapshot save`, or member/snap/db of a member that is not running
     #[arg(long, group = "source", value_name = "SNAPSHOT", value_parser = parse_path())]
     pub file: Option<PathBuf>,
+    /// First make etcd refuse all writes, until `etcdctl alarm disarm`
+    #[arg(long, conflicts_with = "file")]
+    pub fence: bool,
     /// PEM file with the CA that signed etcd's certificate [default: the system's trusted CAs]
     #[arg(long, value_name = "FILE", conflicts_with = "file", value_parser = parse_path())]
     pub from_ca_file: Option<PathBuf>,

@@ -10,6 +10,7 @@ mod docs_usage;
 mod docs_walks;
 mod etcd_commands;
 mod jobs;
+mod live_move;
 mod locks;
 mod logs;
 mod members;

@@ -180,7 +180,7 @@ impl StateMachineAdapter {
                     true => self.machine.apply(log_id, |applied| {
                         (applied.state.clone().apply_decoded(batch.batch, term, &mut Vec::new()), Vec::new())
                     }),
-                    false if self.machine.read(|state| state.may_take_long(&batch.batch)) => {
+                    false if self.machine.read(|state| state.entry_may_take_long(&batch)) => {
                         // On another thread, so that heartbeats go on meanwhile.
                         let machine = self.machine();
                         disk::run(&self.disk, move || Ok(machine.apply_long_batch(log_id, batch))).await?

@@ -106,6 +106,8 @@ impl<'a> Collector<'a> {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
+            | Op::NoteProgress(_)
+            | Op::Move(_)
             | Op::LiftFence(_) => {}
         }
     }

@@ -6,6 +6,7 @@ use super::access::{Access, Token};
 use super::auth::AuthChange;
 use super::error::Error;
 use super::leases::{LEASE_BYTES, MAX_TTL};
+use super::link::Phase;
 use super::mirrored::prefixes;
 use super::records::{Record, Totals};
 use super::store::Store;
@@ -129,6 +130,8 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) version: u32,
     pub(crate) mirrors: &'a Mirrors,
     pub(crate) is_fenced: bool,
+    /// The phase of a move from etcd.
+    pub(crate) moving: Option<Phase>,
     /// A new history grants no locks yet.
     pub(crate) delays_locks: bool,
     pub(crate) claims: &'a Claims,
@@ -153,6 +156,31 @@ fn has_step(operation: &Operation, is_wanted: impl Fn(&Step) -> bool) -> bool {
 
 fn writes(step: &Step) -> bool {
     matches!(step, Step::Put(_) | Step::Delete(_))
+}
+
+/// Users and roles cannot be copied to etcd or from it, so they stay as they are.
+fn is_allowed_in(phase: Phase, operation: &Operation) -> bool {
+    match operation {
+        Operation::Import(..) => phase == Phase::Copying,
+        Operation::Auth(_) => phase == Phase::Alone,
+        _ => phase.is_writable(),
+    }
+}
+
+impl Operation {
+    /// Refuses a caller that lacks the permission.
+    #[doc(hidden)]
+    pub fn permit(&self, access: &Access<'_>) -> Result<(), Error> {
+        match self {
+            Operation::Step(step) => step.permit(access),
+            Operation::Txn(txn) => txn.permit(access),
+            Operation::Renew(id) | Operation::Revoke(id) => access.permit_using_lease(*id),
+            Operation::Compact(_) | Operation::Auth(_) | Operation::Alarm(..) | Operation::Import(..) => {
+                access.permit_administration()
+            }
+            Operation::Grant { .. } | Operation::SetTokenKey(_) | Operation::Upkeep { .. } => Ok(()),
+        }
+    }
 }
 
 impl Keyspace {
@@ -191,9 +219,12 @@ impl Keyspace {
         around: Surroundings<'_>,
         effects: &mut Effects,
     ) -> Option<i64> {
-        let Call { origin: Origin { sender, number, settled }, token, operation } = call;
+        let Call { origin: Origin { sender, number, settled }, token, mut operation } = call;
         if !self.senders.admit(sender, number, settled) && !planted::is(Bug::KeyspaceCallRepeated) {
             return None;
+        }
+        if let Operation::Upkeep { ends_leases, .. } = &mut operation {
+            *ends_leases &= around.moving.is_none_or(Phase::is_writable);
         }
         let is_renewal = matches!(operation, Operation::Renew(_));
         let is_full = self.alarms.iter().any(|alarm| !alarm.is_corruption);
@@ -213,6 +244,8 @@ impl Keyspace {
             && next == self.store.revision + 1
             && around.version >= HISTORY_VERSION
             && !self.is_importing()
+            // etcd could not repeat such a revision.
+            && around.moving.is_none_or(|phase| phase == Phase::Alone)
         {
             self.store.revision = next;
         }
@@ -243,6 +276,7 @@ impl Keyspace {
         match operation {
             Operation::SetTokenKey(_) | Operation::Upkeep { .. } => Ok(()),
             _ if around.is_revoked => Err(Error::InvalidToken),
+            _ if around.moving.is_some_and(|phase| !is_allowed_in(phase, operation)) => Err(Error::Importing),
             _ if self.changes_mirror(operation, around) => Err(Error::PermissionDenied),
             // The released errors have no better way to say "not now".
             _ if around.is_fenced && has_step(operation, writes) => Err(Error::TooManyRequests),
@@ -252,17 +286,12 @@ impl Keyspace {
             Operation::Revoke(id) if self.keeps_waiter_back(*id, around.awaited) => {
                 Err(Error::TooManyRequests)
             }
-            Operation::Import(..) => caller()?.permit_administration(),
+            Operation::Import(..) => operation.permit(&caller()?),
             _ if self.is_importing() => Err(Error::Importing),
-            Operation::Auth(_) | Operation::Alarm(..) => caller()?.permit_administration(),
             Operation::Renew(id) if self.has_disputed_keys(*id, around.claims) => Err(Error::LeaseNotFound),
-            Operation::Renew(id) => caller()?.permit_using_lease(*id),
+            Operation::Auth(_) | Operation::Alarm(..) | Operation::Renew(_) => operation.permit(&caller()?),
             _ if is_corrupt => Err(Error::Corrupt),
-            Operation::Step(step) => step.permit(&caller()?),
-            Operation::Txn(txn) => txn.permit(&caller()?),
-            Operation::Compact(_) => caller()?.permit_administration(),
-            Operation::Grant { .. } => caller().map(drop),
-            Operation::Revoke(id) => caller()?.permit_using_lease(*id),
+            _ => operation.permit(&caller()?),
         }
     }
 
@@ -394,7 +423,7 @@ impl Keyspace {
         result.inspect_err(|_| self.clear())
     }
 
-    fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Keyspace { senders: std::mem::take(&mut self.senders), ..Keyspace::default() };
     }
 

@@ -16,6 +16,8 @@ mod senders;
 mod txn;
 mod records;
 mod mirrored;
+pub(crate) mod changes;
+pub(crate) mod link;
 mod call;
 mod contested;
 mod effort;

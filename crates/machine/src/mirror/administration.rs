@@ -29,6 +29,11 @@ impl State {
         events: &mut Vec<Event>,
         effects: &mut Effects,
     ) -> Result<Reply, Failure> {
+        if matches!(target, Scope::Keys(_)) && self.etcd_link().is_some() {
+            return Err(
+                Refusal::invalid("keys cannot be mirrored into a cell during its move from etcd").into()
+            );
+        }
         match (self.mirror(id).cloned(), action) {
             (_, Action::Declared { cell, history, holder, yielded, disputed, proves_rollback }) => {
                 self.hear_holder(&cell, holder, proves_rollback);

@@ -15,6 +15,7 @@ mod command;
 mod step;
 mod administration;
 mod contested_locks;
+mod witness;
 mod holders;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ pub(crate) use item::malformed;
 pub use item::{Difference, Item, Purpose};
 pub(crate) use pieces::MAX_PIECE_BYTES;
 pub use source::{Cursor, SourceError, Summary};
+pub use witness::NoteProgress;
 
 use crate::{Principal, State};
 

@@ -21,6 +21,8 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::RecordLapses(_)
         | Op::BeginTimeline(_)
         | Op::SetSpare(_)
+        | Op::NoteProgress(_)
+        | Op::Move(_)
         | Op::LiftFence(_)
             if *sender != Identity::Anonymous =>
         {
@@ -35,6 +37,8 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::RecordLapses(_)
         | Op::BeginTimeline(_)
         | Op::SetSpare(_)
+        | Op::NoteProgress(_)
+        | Op::Move(_)
         | Op::LiftFence(_) => Ok(()),
     }
 }
@@ -126,6 +130,8 @@ impl Permissions<'_> {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
+            | Op::NoteProgress(_)
+            | Op::Move(_)
             | Op::LiftFence(_) => Ok(()),
         }
     }
@@ -144,6 +150,8 @@ impl Permissions<'_> {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
+            | Op::NoteProgress(_)
+            | Op::Move(_)
             | Op::LiftFence(_) => self.permit_op(op),
         }
     }

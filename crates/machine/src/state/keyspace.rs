@@ -2,8 +2,10 @@
 
 use super::State;
 use crate::acl::Principal;
+use crate::keyspace::link::Phase;
 use crate::keyspace::{
-    ACL, Access, Call, DEFAULT_QUOTA_BYTES, Effects, Error, Keyspace, SINCE_VERSION, Surroundings, Token,
+    ACL, Access, Call, DEFAULT_QUOTA_BYTES, Effects, Error, ImportStep, Keyspace, Operation, SINCE_VERSION,
+    Surroundings, Token,
 };
 use crate::reply::{Renewal, Reply};
 use crate::version::LAPSE_VERSION;
@@ -24,7 +26,7 @@ impl State {
         principal: &'a Principal,
         token: Option<&'a Token>,
     ) -> Result<Access<'a>, Error> {
-        if self.keyspace.is_importing() {
+        if self.keyspace.is_importing() || self.move_phase().is_some_and(Phase::is_closed) {
             return Err(Error::Importing);
         }
         Access::of(&self.keyspace, principal, token, || self.acls_open_keyspace(principal))
@@ -87,6 +89,7 @@ impl State {
             acls_allow: self.acls_open_keyspace(principal),
             mirrors: &self.mirrors,
             is_fenced: self.is_fenced(),
+            moving: self.move_phase(),
             delays_locks: self.version >= LAPSE_VERSION && self.delays_all_locks(),
             claims: &self.claims,
             awaited: self.claims.awaited(self.recent_restart()),
@@ -95,7 +98,13 @@ impl State {
             quota_bytes: self.keyspace_quota(),
             work_left: &mut self.compares_left,
         };
+        let imported = if let Operation::Import(_, ImportStep::Finish(totals)) = call.operation {
+            Some(totals)
+        } else {
+            None
+        };
         let ttl = self.keyspace.apply(call, around, effects);
+        imported.into_iter().for_each(|totals| self.follow_if_imported(totals));
         self.count_keyspace();
         let revision = self.keyspace.store().revision();
         Ok(ttl.map_or(Reply::DONE, |ttl| Reply::LeaseRenewed(Renewal { ttl, revision })))

@@ -52,6 +52,11 @@ impl Audited {
     }
 }
 
+pub(super) fn report_order(observer: &Observer, caller: &Caller, operation: &'static str) {
+    let keyspace = Some(Box::new(KeyspaceChange { user: user(caller), ..KeyspaceChange::default() }));
+    observer.done(&sender(caller), Change { operation, keyspace, ..Change::default() });
+}
+
 /// A snapshot changes nothing, but it gives away all keys.
 pub(super) fn report_snapshot(observer: &Observer, caller: &Caller, revision: i64) {
     tracing::info!(principal = %caller.identity.principal, address = ?caller.address, "sending a snapshot to a client");

@@ -144,6 +144,10 @@ impl Handler {
     /// The members concern the whole cell, so the caller must administer both the keyspace and the tree.
     pub(super) async fn permit_changing_members(&self) -> Result<(), Status> {
         self.administered().await?;
+        self.permit_administering_tree()
+    }
+
+    pub(super) fn permit_administering_tree(&self) -> Result<(), Status> {
         let principal = &self.caller.identity.principal;
         let may = self.cell().read(|state| state.permissions(principal).permit_administration());
         may.map_err(|_| NOT_AN_ADMINISTRATOR)

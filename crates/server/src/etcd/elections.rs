@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures_util::stream;
 
 use super::exchange::Answer;
-use super::service::Handler;
+use super::service::{Handler, Needs};
 use super::watch::{Content, WatchOptions, Watcher};
 
 /// The time to live of the lease that a candidate without one gets.
@@ -36,9 +36,13 @@ struct Waiting {
 impl Drop for Waiting {
     fn drop(&mut self) {
         if let Some((key, revision)) = self.key.take() {
-            let Handler { etcd, caller } = &self.handler;
+            let (handler, deletion) =
+                (self.handler.clone(), provided(&key, Target::Revision(revision), delete(&key)));
             // If this fails, the key ends with its lease.
-            let _ = etcd.writer.send(caller, provided(&key, Target::Revision(revision), delete(&key)));
+            match tokio::runtime::Handle::try_current().ok().filter(|_| handler.etcd.is_at_etcd()) {
+                Some(runtime) => drop(runtime.spawn(async move { handler.write(deletion).await })),
+                None => drop(handler.etcd.writer.send(&handler.caller, deletion)),
+            }
         }
     }
 }
@@ -114,7 +118,7 @@ impl Handler {
                 place = continuing.place_of(&name, &own).await?;
             }
             // The lease may have ended, and this replica may not know yet.
-            self.etcd.barrier().await?;
+            self.etcd.prepare_read(false).await?;
             place = continuing.place_of(&name, &own).await?;
         }
         let mut revision = place.revision;
@@ -169,7 +173,7 @@ impl Handler {
         }
         tokio::select! {
             revisions = next_revisions(&watcher) => revisions.map(drop),
-            status = self.interruption(|_| true) => Err(status),
+            status = self.interruption(Needs::Events) => Err(status),
         }
     }
 
@@ -188,7 +192,7 @@ impl Handler {
     }
 
     pub(super) async fn leader(&self, request: pb::LeaderRequest) -> Result<pb::LeaderResponse, Status> {
-        self.etcd.barrier().await?;
+        self.etcd.prepare_read(false).await?;
         let (found, revision) = self.read(&first_candidate(&request.name)).await?;
         Ok(self.leader_response(found.versions.first().ok_or(NO_LEADER)?, revision))
     }
@@ -198,7 +202,7 @@ impl Handler {
     }
 
     pub(super) async fn observe(&self, request: pb::LeaderRequest) -> Result<Answer, Status> {
-        self.etcd.barrier().await?;
+        self.etcd.prepare_read(false).await?;
         let query = first_candidate(&request.name);
         let (_, revision) = self.read(&query).await?;
         let watcher = self.etcd.hub.watcher(&self.caller);
@@ -211,7 +215,7 @@ impl Handler {
         let responses = stream::unfold(observation, async |mut observation| {
             Some((observation.next().await, observation))
         });
-        Ok(self.streaming(|_| true, responses))
+        Ok(self.streaming(Needs::Events, responses))
     }
 }
 

@@ -32,7 +32,13 @@ const SWEEP_LIMIT: Duration = Duration::from_secs(60);
 impl Handler {
     pub(super) async fn range(&self, request: pb::RangeRequest) -> Result<Answer, Status> {
         let (serializable, query) = (request.serializable, translate::query(request)?);
-        self.find(query, serializable, whole_range).await
+        let is_at_etcd = self.etcd.is_at_etcd();
+        if is_at_etcd && let Some(response) = Box::pin(self.range_at_etcd(&query)).await? {
+            let (memory, permit) = (&self.caller.memory, self.cell().view_permit());
+            return LongResponse::of(Response::ResponseRange(response)).0.into_answer(memory, permit);
+        }
+        // The copy of etcd may lack a write that was just acknowledged here.
+        self.find(query, serializable && !is_at_etcd, whole_range).await
     }
 
     pub(super) async fn range_stream(&self, request: pb::RangeRequest) -> Result<Answer, Status> {

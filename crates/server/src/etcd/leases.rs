@@ -6,6 +6,7 @@ use std::time::Duration;
 use bramah_cell::Outage;
 use bramah_cell::internal::Backoff;
 use bramah_etcd::framing;
+use bramah_etcd::methods::{LEASE_LEASES, LEASE_TIME_TO_LIVE};
 use bramah_etcd::{Status, pb};
 use bramah_machine::keyspace::{Applied, Error, Operation, Reply};
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use super::exchange::{Answer, Requests};
 use super::failures;
 use super::keep_alives::Turn;
 use super::lease_pacing::LeasePacing;
-use super::service::Handler;
+use super::service::{Handler, Needs};
 use super::writer::CALL_LIMIT;
 
 /// How long a stalled replica waits for the leader's outcome of a renewal. A leader of an older version sends none.
@@ -66,7 +67,7 @@ impl Handler {
             async move { handler.renew_all(turn).await }
         });
         // Renewals go on at a stalled replica.
-        self.streaming(|outage| !outage.is_stall(), responses)
+        self.streaming(Needs::Leader, responses)
     }
 
     pub(super) async fn renew_all(&self, Turn { ids, arrived }: Turn) -> Result<Bytes, Status> {
@@ -117,7 +118,7 @@ impl Handler {
         &self,
         pb::LeaseTimeToLiveRequest { id, keys: with_keys }: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-        self.etcd.barrier().await?;
+        self.etcd.prepare_read(false).await?;
         let (lease, store) = self.look(|keyspace, access| {
             if with_keys {
                 access.permit_reading_lease(id)?;
@@ -125,6 +126,10 @@ impl Handler {
             Ok((keyspace.leases().get(id), keyspace.store().clone()))
         })?;
         let header = Some(self.etcd.header(store.revision()));
+        let request = pb::LeaseTimeToLiveRequest { id, keys: with_keys };
+        if let Some(response) = self.ask_etcd(LEASE_TIME_TO_LIVE, &request).await? {
+            return Ok(pb::LeaseTimeToLiveResponse { header, ..response });
+        }
         let Some(lease) = lease else {
             return Ok(pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() });
         };
@@ -138,12 +143,15 @@ impl Handler {
     }
 
     pub(super) async fn leases(&self) -> Result<pb::LeaseLeasesResponse, Status> {
-        self.etcd.barrier().await?;
+        self.etcd.prepare_read(false).await?;
+        let of_etcd = self.ask_etcd(LEASE_LEASES, &pb::Empty {}).await?;
         let (state, caller, header) = (self.cell().view(), self.caller.clone(), self.etcd.header(0));
         let list = move || {
             let (keyspace, access) = (state.keyspace(), caller.access(&state)?);
-            let mut leases: Vec<_> =
-                keyspace.leases().iter().map(|(id, lease)| (lease.ends_ms, id)).collect();
+            let mut leases: Vec<_> = match of_etcd {
+                Some(response) => (0..).zip(response.leases.into_iter().map(|lease| lease.id)).collect(),
+                None => keyspace.leases().iter().map(|(id, lease)| (lease.ends_ms, id)).collect(),
+            };
             leases.iter().try_for_each(|(_, id)| access.permit_reading_lease(*id))?;
             leases.sort_unstable();
             let header = Some(pb::Header { revision: keyspace.store().revision(), ..header });

@@ -24,8 +24,14 @@ use crate::overview::Overview;
 async fn without_replies() -> (TempDir, Arc<Etcd>) {
     let folder = tempfile::tempdir().expect("a folder");
     let front = front(alone(folder.path()).await);
-    let etcd =
-        Etcd::new(Arc::clone(&front), Arc::new(Overview::new(front)), EtcdOptions::default(), false, 1);
+    let etcd = Etcd::new(
+        Arc::clone(&front),
+        Arc::new(Overview::new(front)),
+        EtcdOptions::default(),
+        false,
+        Default::default(),
+        1,
+    );
     let has_keyspace = async { while etcd.await_keyspace().await.is_err() {} };
     timeout(Duration::from_secs(60), has_keyspace).await.expect("the version is raised");
     (folder, Arc::new(etcd))
@@ -101,7 +107,13 @@ async fn the_history_is_compacted_while_clients_occupy_the_pool_of_long_reads() 
     let folder = tempfile::tempdir().expect("a folder");
     let front = front(alone(folder.path()).await);
     let options = EtcdOptions { history_bytes: 1_000, ..EtcdOptions::default() };
-    let etcd = Etcd::start(Arc::clone(&front), Arc::new(Overview::new(Arc::clone(&front))), options, false);
+    let etcd = Etcd::start(
+        Arc::clone(&front),
+        Arc::new(Overview::new(Arc::clone(&front))),
+        options,
+        false,
+        Default::default(),
+    );
     tokio::spawn(crate::upkeep::keep_up(Arc::clone(&etcd)));
     // The first of these reads take all threads of the pool, and hold them until the senders are dropped.
     let mut senders = Vec::new();
@@ -126,7 +138,7 @@ async fn with_many_keys() -> (TempDir, Arc<Etcd>) {
     let folder = tempfile::tempdir().expect("a folder");
     let front = front(alone(folder.path()).await);
     let overview = Arc::new(Overview::new(Arc::clone(&front)));
-    let etcd = Etcd::start(front, overview, EtcdOptions::default(), false);
+    let etcd = Etcd::start(front, overview, EtcdOptions::default(), false, Default::default());
     tokio::spawn(crate::upkeep::keep_up(Arc::clone(&etcd)));
     let puts = (0..12_000).map(|number| {
         let put = Put {

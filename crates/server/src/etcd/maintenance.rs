@@ -126,6 +126,9 @@ impl Handler {
     }
 
     pub(super) async fn import(&self, request: pb::ImportRequest) -> Result<pb::Done, Status> {
+        if let Some(order) = bramah_etcd::moving::Order::of(&request) {
+            return self.obey(order).await;
+        }
         let step = postcard::from_bytes(&request.step).map_err(|_| Error::OutOfOrder)?;
         self.write_plain(Operation::Import(request.id, step)).await
     }

@@ -22,6 +22,7 @@ use super::exchange::Answer;
 use super::failures;
 use super::keep_alives::KeepAlives;
 use super::lease_pacing::LeasePacing;
+use super::linked::Linked;
 use super::room::{Fit, fit};
 use super::watch::Hub;
 use super::write_delay::WriteDelay;
@@ -30,6 +31,7 @@ use crate::admission::Pool;
 use crate::front::calls::Front;
 use crate::identity::etcd_tokens::EtcdTokens;
 use crate::metrics::EtcdCalls;
+use crate::mirrors::Dialer;
 use crate::options::EtcdOptions;
 use crate::overview::Overview;
 
@@ -44,6 +46,11 @@ const ROOM_LIMIT: Duration = Duration::from_secs(3);
 
 /// How many of those writes are sent again at once. All together would fill the log only to be refused again.
 const REPEATED_WRITES: usize = 32;
+
+const STALE_COPY: Status = Status::of(
+    Code::Unavailable,
+    "etcdserver: the cell has no current copy of etcd; see `bramah etcd status`",
+);
 
 /// The front for etcd's protocol.
 pub(crate) struct Etcd {
@@ -65,6 +72,7 @@ pub(crate) struct Etcd {
     pub(super) change_pacing: LeasePacing,
     pub(super) renewal_pacing: LeasePacing,
     pub(super) write_delay: WriteDelay,
+    pub(super) linked: Linked,
     repeated_writes: Semaphore,
     has_keyspace: AtomicBool,
     /// Whether this replica has passed a barrier since it started.
@@ -77,6 +85,7 @@ impl Etcd {
         overview: Arc<Overview>,
         options: EtcdOptions,
         tls: bool,
+        dialer: Dialer,
         sender: u64,
     ) -> Etcd {
         Etcd {
@@ -92,6 +101,7 @@ impl Etcd {
             change_pacing: LeasePacing::of_changes(options.lease_rate),
             renewal_pacing: LeasePacing::of_renewals(options.lease_rate),
             write_delay: WriteDelay::new(&options),
+            linked: Linked::new(dialer),
             repeated_writes: Semaphore::new(REPEATED_WRITES),
             has_keyspace: AtomicBool::new(false),
             has_caught_up: AtomicBool::new(false),
@@ -184,6 +194,9 @@ impl Etcd {
             self.front.cell.note_local_read();
         } else {
             self.barrier().await?;
+            if !serializable && self.is_at_etcd() {
+                Box::pin(self.catch_up_with_etcd()).await?;
+            }
         }
         if !has_caught_up {
             self.has_caught_up.store(true, Release);
@@ -215,6 +228,21 @@ impl Etcd {
     }
 }
 
+/// What a call that waits or streams depends on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Needs {
+    Nothing,
+    Leader,
+    /// This replica must apply all changes.
+    Events,
+}
+
+impl Needs {
+    fn is_ended_by(self, outage: &Outage) -> bool {
+        self == Needs::Events || (self == Needs::Leader && !outage.is_stall())
+    }
+}
+
 /// The front as one caller uses it. The calls of all services are its methods.
 #[derive(Clone)]
 pub(super) struct Handler {
@@ -228,6 +256,13 @@ impl Handler {
     }
 
     pub(super) async fn write(&self, operation: Operation) -> Result<Applied, Status> {
+        match self.cell().read(State::move_phase) {
+            None => self.write_here(operation).await,
+            Some(_) => Box::pin(self.write_linked(operation)).await,
+        }
+    }
+
+    pub(super) async fn write_here(&self, operation: Operation) -> Result<Applied, Status> {
         // The leader's outcome is enough to answer a renewal.
         if !matches!(operation, Operation::Renew(_)) {
             self.etcd.refuse_if_stalled()?;
@@ -345,19 +380,29 @@ impl Handler {
         Box::pin(self.etcd.long(read)).await?
     }
 
-    /// Completes when a call that waits or streams has to end, with the reason. A lasting outage ends it if it
-    /// `matters`.
-    pub(super) async fn interruption(&self, matters: fn(&Outage) -> bool) -> Status {
+    /// Completes when a call that waits or streams has to end, with the reason.
+    pub(super) async fn interruption(&self, needs: Needs) -> Status {
         let (front, Caller { identity, needs_leader, .. }) = (&self.etcd.front, &self.caller);
         let earliest = Instant::now() + SHORTEST_STREAM;
         let outage = async {
-            let lasting = || front.until_outage(|outage| outage.is_lasting && matters(outage));
+            let lasting = || front.until_outage(|outage| outage.is_lasting && needs.is_ended_by(outage));
             lasting().await;
             sleep_until(earliest).await;
             lasting().await
         };
+        let stale_copy = async {
+            sleep_until(earliest).await;
+            let _ = self
+                .etcd
+                .linked
+                .is_stale
+                .subscribe()
+                .wait_for(|is_stale| *is_stale && needs == Needs::Events)
+                .await;
+        };
         tokio::select! {
             biased;
+            () = stale_copy => STALE_COPY,
             () = front.stopped() => Status::STOPPED,
             outage = outage => match *needs_leader && !outage.is_stall() {
                 true => Status::NO_LEADER,
@@ -373,12 +418,12 @@ impl Handler {
     /// An answer that goes on until its responses end, or until an [interruption](Handler::interruption).
     pub(super) fn streaming(
         &self,
-        matters: fn(&Outage) -> bool,
+        needs: Needs,
         responses: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
     ) -> Answer {
         let handler = self.clone();
         let mut responses =
-            responses.boxed().take_until(Box::pin(async move { handler.interruption(matters).await }));
+            responses.boxed().take_until(Box::pin(async move { handler.interruption(needs).await }));
         Answer::Pieces(Box::pin(stream::poll_fn(move |context| {
             responses.poll_next_unpin(context).map(|next| next.or_else(|| responses.take_result().map(Err)))
         })))

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::audit::report_snapshot;
 use super::exchange::{Answer, CHUNK_BYTES, cut_off};
-use super::service::Handler;
+use super::service::{Handler, Needs};
 use super::writer::CALL_LIMIT;
 use crate::admission::SLOW_CLIENT_LIMIT;
 
@@ -56,7 +56,7 @@ impl Handler {
         };
         let end = stream::once(end).filter_map(std::future::ready);
         // It is a copy of the state, which an outage does not change.
-        Ok(self.streaming(|_| false, ReceiverStream::new(responses).map(Ok).chain(end)))
+        Ok(self.streaming(Needs::Nothing, ReceiverStream::new(responses).map(Ok).chain(end)))
     }
 }
 

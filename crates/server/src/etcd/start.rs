@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use super::service::Etcd;
 use crate::front::LOOK_EVERY;
 use crate::front::calls::Front;
+use crate::mirrors::Dialer;
 use crate::options::EtcdOptions;
 use crate::overview::Overview;
 
@@ -17,10 +18,11 @@ impl Etcd {
         overview: Arc<Overview>,
         options: EtcdOptions,
         tls: bool,
+        dialer: Dialer,
     ) -> Arc<Etcd> {
         let cell = front.cell.clone();
         let feed = cell.follow_keyspace().expect("a replica starts its fronts once");
-        let etcd = Arc::new(Etcd::new(front, overview, options, tls, feed.sender()));
+        let etcd = Arc::new(Etcd::new(front, overview, options, tls, dialer, feed.sender()));
         let writer = Arc::clone(&etcd.writer);
         tokio::spawn(cell.supervise("watches of the keyspace", Arc::clone(&etcd).follow(feed)));
         tokio::spawn(cell.supervise("calls of the keyspace", Arc::clone(&writer).submit_calls()));

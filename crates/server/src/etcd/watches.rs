@@ -12,7 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::exchange::{Answer, Requests, cut_off};
 use super::pieces::Pieces;
-use super::service::Handler;
+use super::service::{Handler, Needs};
 use super::watch::{Unsent, WatchOptions, Watcher};
 use crate::admission::{Charge, NoMemory, Revocable};
 
@@ -66,7 +66,7 @@ impl Handler {
             charge.resize(output.own_bytes()).map_err(resumable)?;
             piece.map_or(Poll::Pending, |piece| Poll::Ready(Some(Ok(piece))))
         });
-        self.streaming(|_| true, responses)
+        self.streaming(Needs::Events, responses)
     }
 
     /// Holds back a watch that this replica would refuse until it has passed a barrier, because it may lack a permission.

@@ -69,6 +69,7 @@ pub(super) async fn status(
         election_times: Some(election_times(cell)),
         traffic: Some(requests.traffic()),
         keyspace: Some(keyspace_status(&cell.view())),
+        etcd_move: cell.read(crate::warnings::move_status::of),
         links: cell.links().into_iter().map(link).collect(),
         no_leader_reason: cell.why_no_leader().unwrap_or_default(),
         certificate_expires: sources

@@ -10,6 +10,7 @@ mod etcd_calls;
 mod sources;
 mod etcd_names;
 mod mirrors;
+mod moving;
 mod report;
 
 pub(crate) use etcd_calls::{CountedCall, EtcdCalls};

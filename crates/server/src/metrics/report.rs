@@ -27,6 +27,7 @@ pub(crate) fn write(sources: &Sources<'_>) -> String {
     write_mounts(&mut text, sources);
     let now = Now { of_day_ms: sources.now_ms, of_cell_ms: sources.cell.estimated_time_ms() };
     super::mirrors::write(&mut text, &sources.cell.view(), now);
+    super::moving::write(&mut text, &sources.cell.view());
     write_clients(&mut text, sources, &counts);
     write_caches(&mut text, &counts);
     write_limits(&mut text, sources);

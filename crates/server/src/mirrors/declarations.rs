@@ -6,8 +6,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_cell::internal::{Backoff, DUTY_LIMIT};
-use bramah_machine::mirror::{Declaration, Progress, Scope};
+use bramah_cell::internal::{Backoff, DUTY_LIMIT, propose_tagged};
+use bramah_machine::internal::LAPSE_VERSION;
+use bramah_machine::mirror::{Declaration, NoteProgress, Scope};
 use bramah_machine::{Command, Path, Request, State};
 use bramah_wire::mirrors::change_request::Verb;
 use bramah_wire::mirrors::{ChangeRequest, Source};
@@ -44,11 +45,11 @@ impl Mirrors {
     }
 
     async fn declare_to(self: Arc<Self>, cell: String) {
-        let (mut backoff, mut reported, mut seen) = (Backoff::up_to(DECLARE_EVERY), false, None);
+        let (mut backoff, mut reported) = (Backoff::up_to(DECLARE_EVERY), false);
         while let Ok(addresses) = self.front.cell.read(|state| addresses_of(state, &cell)) {
             let mut refusals = Vec::new();
             for address in &addresses {
-                let Err(failure) = self.declare_at(&cell, address, &mut seen).await;
+                let Err(failure) = self.declare_at(&cell, address).await;
                 refusals
                     .extend((!is_transient(&failure)).then(|| at_source(&cell, address, failure).message));
             }
@@ -64,12 +65,7 @@ impl Mirrors {
         }
     }
 
-    async fn declare_at(
-        &self,
-        cell: &str,
-        address: &str,
-        seen: &mut Option<Progress>,
-    ) -> Result<Infallible, Failure> {
+    async fn declare_at(&self, cell: &str, address: &str) -> Result<Infallible, Failure> {
         let mut client = self.dialer.connect(cell, address).await?;
         loop {
             // A new leader may not have applied a promotion yet.
@@ -77,7 +73,12 @@ impl Mirrors {
             let declaration = self.front.cell.read(|state| {
                 addresses_of(state, cell).ok().filter(|all| all.iter().any(|one| one == address))?;
                 let (own, history) = (self.front.cell.name().to_owned(), state.history().id);
-                Some(Declaration { cell: own, history, holdings: state.holdings_of(cell)?, seen: *seen })
+                Some(Declaration {
+                    cell: own,
+                    history,
+                    holdings: state.holdings_of(cell)?,
+                    seen: state.progress_of(cell),
+                })
             });
             let declaration = declaration.ok_or_else(|| unavailable("the list of cells was changed"))?;
             let request = ChangeRequest {
@@ -88,7 +89,16 @@ impl Mirrors {
             };
             let answer = timeout(DUTY_LIMIT, client.change(request)).await;
             let reply = answer.map_err(|_| unavailable("it did not answer in time"))?.map_err(from_status)?;
-            *seen = reply.into_inner().progress.map(messages::progress);
+            let news = reply
+                .into_inner()
+                .progress
+                .map(messages::progress)
+                .filter(|it| Some(*it) != declaration.seen);
+            if let Some(progress) = news.filter(|_| self.front.cell.read(State::version) >= LAPSE_VERSION) {
+                // The next answer makes up for a failure.
+                let note = NoteProgress { cell: cell.to_owned(), progress };
+                let _ = propose_tagged(&self.front.cell, &note, Instant::now() + DUTY_LIMIT).await;
+            }
             sleep(DECLARE_EVERY).await;
         }
     }

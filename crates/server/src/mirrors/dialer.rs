@@ -35,6 +35,9 @@ const ASK_NEXT_AFTER: Duration = Duration::from_millis(200);
 /// No cell has more replicas.
 const MAX_ASKED: u32 = 32;
 
+/// No cell name contains an underscore.
+const ETCD_FOLDER: &str = "_etcd";
+
 #[derive(Clone)]
 pub(crate) struct Dialer {
     pub(crate) transport: Arc<dyn Transport>,
@@ -47,6 +50,13 @@ pub(crate) struct Dialer {
 
 type Secured = (Arc<dyn Transport>, Option<AsciiMetadataValue>);
 
+#[cfg(test)]
+impl Default for Dialer {
+    fn default() -> Dialer {
+        Dialer { transport: Arc::new(Tcp), credentials: None, own_authorities: None, requires_tls: false }
+    }
+}
+
 impl Dialer {
     pub(crate) fn new(options: &ServerOptions) -> Dialer {
         Dialer {
@@ -55,6 +65,13 @@ impl Dialer {
             own_authorities: options.clients_tls.as_ref().and_then(|tls| tls.authorities.clone()),
             requires_tls: options.require_tls,
         }
+    }
+
+    /// The transport to the etcd of a live move, and the folder with its credentials. This reads files.
+    pub(crate) fn to_etcd(&self, wants_tls: bool) -> Result<(Arc<dyn Transport>, Option<PathBuf>), Failure> {
+        let folder = self.credentials.as_ref().map(|all| all.join(ETCD_FOLDER));
+        let secured = wants_tls.then(|| secure(self.clone(), folder.as_deref(), true)).transpose()?;
+        Ok((secured.map_or_else(|| Arc::clone(&self.transport), |(transport, _)| transport), folder))
     }
 
     /// Connects to the mirror service of one replica of a source.

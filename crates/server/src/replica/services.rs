@@ -113,7 +113,8 @@ impl Services {
         if front.sources.process != 0 {
             tokio::spawn(Arc::clone(&overview).record());
         }
-        let etcd = Etcd::start(Arc::clone(&front), Arc::clone(&overview), etcd, http.tls);
+        let etcd = Etcd::start(Arc::clone(&front), Arc::clone(&overview), etcd, http.tls, dialer.clone());
+        spawn("the move from etcd", crate::etcd::carry_out_move(Arc::clone(&etcd)).boxed());
         spawn("upkeep of the keyspace", upkeep::keep_up(Arc::clone(&etcd)).boxed());
         let mirrors = Arc::new(Mirrors::new(Arc::clone(&front), dialer));
         spawn("mirrors", Arc::clone(&mirrors).follow_all().boxed());

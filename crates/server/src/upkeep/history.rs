@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bramah_cell::Cell;
+use bramah_machine::internal::moving::Phase;
 use bramah_machine::keyspace::{Operation, Store};
 use bramah_machine::{HISTORY_VERSION, State};
 use tokio::time::Instant;
@@ -133,6 +134,7 @@ impl Retention {
 fn needs_empty_revision(state: &State) -> bool {
     let store = state.keyspace().store();
     state.version() >= HISTORY_VERSION
+        && state.move_phase().is_none_or(|phase| phase == Phase::Alone)
         && store.compacted() == store.revision()
         && store.history_bytes() > room_for_history(state)
 }

@@ -2,6 +2,7 @@
 //! get it from here.
 
 pub(crate) mod mirror_status;
+pub(crate) mod move_status;
 pub(crate) mod room;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +37,7 @@ const DELETED_FOLDER: &str = "deleted_folder";
 const AUDIT_LOG: &str = "audit_log";
 
 /// What warnings can be about. These names are in the status and the metrics.
-pub(crate) const TOPICS: [&str; 13] = [
+pub(crate) const TOPICS: [&str; 14] = [
     PLAIN_TEXT,
     ANONYMOUS,
     CERTIFICATE,
@@ -50,6 +51,7 @@ pub(crate) const TOPICS: [&str; 13] = [
     REPAIR,
     DELETED_FOLDER,
     mirror_status::TOPIC,
+    move_status::TOPIC,
 ];
 
 /// How often the log repeats the warnings about connections. Backups and the audit log have messages of their own.
@@ -97,6 +99,8 @@ impl Warnings {
         all.extend(about(backups::TOPIC, self.backups.warnings(cell)));
         if cell.leadership().borrow().here {
             all.extend(about(mirror_status::TOPIC, cell.read(mirror_status::warnings)));
+            let problem = cell.read(move_status::of).map(|it| it.problem).filter(|it| !it.is_empty());
+            all.extend(about(move_status::TOPIC, problem));
         }
         if self.admits_strangers && cell.read(|state| state.keyspace_is_open()) {
             let text = "callers without a certificate may read and change everything: set `require_identity`, or set up ACLs";

@@ -13,7 +13,7 @@ mod tests;
 use self::links::Links;
 pub use self::problem::{Problem, Severity};
 pub use self::replicas::{Replica, Reply};
-pub use crate::v1::{PeerLink, StatusReply, Warning};
+pub use crate::v1::{EtcdMove, PeerLink, StatusReply, Warning};
 
 /// A replica that lacks more log entries than this is not merely a moment behind.
 const MAX_LAG: u64 = 10_000;

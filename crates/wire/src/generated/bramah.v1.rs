@@ -1514,6 +1514,9 @@ pub struct StatusReply {
     /// Why it leads although another voter has a higher priority, for people to read. Otherwise empty.
     #[prost(string, tag = "42")]
     pub not_preferred_reason: ::prost::alloc::string::String,
+    /// Absent unless the keyspace is being moved from etcd.
+    #[prost(message, optional, tag = "43")]
+    pub etcd_move: ::core::option::Option<EtcdMove>,
 }
 /// The connections from one replica to the peer port of another. The opposite direction is a link of its own.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1579,6 +1582,30 @@ pub struct KeyspaceStatus {
     /// An import is under way.
     #[prost(bool, tag = "11")]
     pub importing: bool,
+}
+/// A live move from etcd.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EtcdMove {
+    /// copying, following, switching, leading, switching_back, standby_ended, restored or discarded.
+    #[prost(string, tag = "1")]
+    pub state: ::prost::alloc::string::String,
+    /// The members of etcd.
+    #[prost(string, repeated, tag = "2")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// By how many revisions the copy or the standby is behind.
+    #[prost(uint64, tag = "3")]
+    pub lag: u64,
+    /// The last revision at which both sides were found equal, or 0.
+    #[prost(uint64, tag = "4")]
+    pub compared_revision: u64,
+    /// Whether they have differed.
+    #[prost(bool, tag = "5")]
+    pub differs: bool,
+    /// For people: what is wrong, and why the last switch was given up. Both may be empty.
+    #[prost(string, tag = "6")]
+    pub problem: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub given_up: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Warning {

@@ -135,7 +135,7 @@ fn failure(status: &Status, message: String) -> Failure {
     Failure { exit, code: code.into(), message, next: None }
 }
 
-fn transport(tls: &ClientTls) -> Result<TlsTransport, Failure> {
+pub(super) fn transport(tls: &ClientTls) -> Result<TlsTransport, Failure> {
     let certificate = given(&tls.cert_file).map(|certificates| CertificateFiles {
         key: given(&tls.cert_key_file).unwrap_or_else(|| certificates.clone()),
         certificates,
@@ -152,7 +152,7 @@ fn given(path: &Option<PathBuf>) -> Option<PathBuf> {
     path.clone().filter(|path| !path.as_os_str().is_empty())
 }
 
-fn read_secret(file: &Path) -> Result<String, Failure> {
+pub(super) fn read_secret(file: &Path) -> Result<String, Failure> {
     let bytes = File::open(file).and_then(|file| input::read_at_most(file, MAX_SECRET_BYTES));
     let text = match bytes {
         Ok(Some(bytes)) => input::text(&bytes),

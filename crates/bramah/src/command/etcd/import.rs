@@ -5,6 +5,7 @@ use std::fs::File;
 use bramah_etcd::Status;
 use bramah_etcd::keyspace::{Error, ImportStep, Record, Totals};
 use bramah_etcd::methods::IMPORT;
+use bramah_etcd::pb::alarm_request::AlarmAction;
 use bramah_etcd::snapshot::{self, Batches, Reader, import_request};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -32,6 +33,25 @@ struct Import {
 }
 
 pub(super) async fn run(shared: &Shared, args: &ImportArgs) -> Result<(), Failure> {
+    let Some(url) = args.from.as_ref().filter(|_| args.fence) else { return import(shared, args).await };
+    let etcd = source::connect(shared, args, url).await?;
+    Import::begin(shared).await?.send(ImportStep::Abandon).await?;
+    source::set_alarm(&etcd, AlarmAction::Activate).await?;
+    eprintln!(
+        "etcd refuses writes now, until `etcdctl alarm disarm`. It still answers reads, so stop it after the import."
+    );
+    import(shared, args).await
+}
+
+/// Fills the keyspace from a running etcd, and returns the revision.
+pub(super) async fn copy(shared: &Shared, etcd: &Connection) -> Result<i64, Failure> {
+    let name = "the snapshot of etcd";
+    let mut reader = Reader::open(source::download(etcd).await?).map_err(|error| unreadable(name, &error))?;
+    Import::begin(shared).await?.complete(shared, &mut reader, name).await?;
+    Ok(reader.totals().revision)
+}
+
+async fn import(shared: &Shared, args: &ImportArgs) -> Result<(), Failure> {
     let mut lost = Vec::new();
     let (file, name) = match (&args.from, &args.file) {
         (Some(url), _) => {

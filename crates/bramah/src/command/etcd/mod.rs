@@ -8,8 +8,11 @@ mod comparison;
 mod losses;
 mod import;
 mod status;
+mod moving;
 
 pub(super) use self::copy::copy_keys;
+use bramah_etcd::moving::Order;
+
 use crate::cli::{EtcdCommand, Shared};
 use crate::output::Failure;
 
@@ -20,5 +23,14 @@ pub async fn run(shared: &Shared, command: EtcdCommand) -> Result<(), Failure> {
         EtcdCommand::Ls { prefix, long, limit, user } => keys::ls(shared, &user, &prefix, long, limit).await,
         EtcdCommand::Get { key, revision, user } => keys::get(shared, &user, &key, revision).await,
         EtcdCommand::Import(args) => import::run(shared, &args).await,
+        EtcdCommand::Follow(source) => moving::follow(shared, &source.from.clone(), &source.into()).await,
+        EtcdCommand::Switch { back: true, user, .. } => moving::order(shared, &user, Order::SwitchBack).await,
+        EtcdCommand::Switch { force, user, .. } => {
+            moving::order(shared, &user, Order::Switch { force }).await
+        }
+        EtcdCommand::Finish { discard, user } => {
+            moving::order(shared, &user, Order::Finish { discard }).await
+        }
+        EtcdCommand::Unfence(source) => moving::unfence(shared, &source.from.clone(), &source.into()).await,
     }
 }

@@ -3,7 +3,8 @@
 use std::fs::File;
 use std::io::{self, Write};
 
-use bramah_etcd::methods::{RANGE, SNAPSHOT};
+use bramah_etcd::methods::{ALARM, RANGE, SNAPSHOT, STATUS};
+use bramah_etcd::pb::alarm_request::AlarmAction;
 use bramah_etcd::{Code, Status, pb};
 
 use super::connection::{Connection, is_denied, within};
@@ -17,19 +18,23 @@ pub(super) fn user(args: &ImportArgs) -> EtcdUser {
     EtcdUser { user: args.from_user.clone(), password_file: args.from_password_file.clone() }
 }
 
-pub(super) async fn connect(
-    shared: &Shared,
-    args: &ImportArgs,
-    url: &EtcdUrl,
-) -> Result<Connection, Failure> {
-    let tls = ClientTls {
+pub(super) fn tls(args: &ImportArgs, url: &EtcdUrl) -> ClientTls {
+    ClientTls {
         ca_file: args.from_ca_file.clone(),
         cert_file: args.from_cert_file.clone(),
         cert_key_file: args.from_cert_key_file.clone(),
         server_name: None,
         https: url.https,
-    };
-    let etcd = Connection::open("etcd", std::slice::from_ref(&url.address), &tls, shared.timeout).await?;
+    }
+}
+
+pub(super) async fn connect(
+    shared: &Shared,
+    args: &ImportArgs,
+    url: &EtcdUrl,
+) -> Result<Connection, Failure> {
+    let etcd =
+        Connection::open("etcd", std::slice::from_ref(&url.address), &tls(args, url), shared.timeout).await?;
     etcd.signed_in(&user(args)).await
 }
 
@@ -38,6 +43,19 @@ pub(super) async fn revision(etcd: &Connection) -> Result<i64, Failure> {
     let request = pb::RangeRequest { key: "any".into(), count_only: true, ..Default::default() };
     let response = etcd.call(RANGE, &request).await.map_err(|status| refused(etcd, &status))?;
     Ok(response.header.unwrap_or_default().revision)
+}
+
+/// Raises or disarms the alarm that stops all writes, and the expiry of leases.
+pub(super) async fn set_alarm(etcd: &Connection, action: AlarmAction) -> Result<(), Failure> {
+    let raised = async {
+        let member_id = etcd.call(STATUS, &pb::Empty {}).await?.header.unwrap_or_default().member_id;
+        etcd.call(
+            ALARM,
+            &pb::AlarmRequest { action: action.into(), member_id, alarm: pb::AlarmType::Corrupt.into() },
+        )
+        .await
+    };
+    raised.await.map(drop).map_err(|status| refused(etcd, &status))
 }
 
 /// Takes a snapshot into a file without a name, which disappears however the command ends.

@@ -227,6 +227,9 @@ impl Storm {
         self.run_for(1_000);
         let copied = self.counter_in(self.regions.roles[1]);
         self.regions.record.excuse();
+        if self.random.random_bool(0.5) {
+            self.stop_region(if cell == EAST { WEST } else { EAST });
+        }
         self.indexes_of(cell).zip(disks).for_each(|(replica, disk)| self.replicas[replica].disk = disk);
         self.heal();
         copied

@@ -1,0 +1,153 @@
+//! `bramah etcd follow`, `switch`, `finish` and `unfence`. The cell carries a switch out by itself, so these only begin it and wait.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_etcd::methods::{IMPORT, MEMBER_LIST};
+use bramah_etcd::moving::{Order, Upstream, fence};
+use bramah_etcd::pb;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::connection::{Connection, is_denied, read_secret, transport};
+use super::status::{move_json, newest};
+use super::{import, losses, source};
+use crate::cli::{EtcdUrl, EtcdUser, ImportArgs, Shared};
+use crate::numbers::with_separators;
+use crate::output::{Exit, Failure, Printer};
+
+/// How much longer than other calls the checks before a switch may take. They hash the whole history.
+const CHECKING_LIMIT: Duration = Duration::from_secs(150);
+
+/// How long the cell may take for a switch, or to give it up.
+const SWITCH_LIMIT: Duration = Duration::from_secs(30);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+pub(super) async fn follow(shared: &Shared, url: &EtcdUrl, args: &ImportArgs) -> Result<(), Failure> {
+    let etcd = source::connect(shared, args, url).await?;
+    let addresses = members(&etcd, args, url).await?;
+    let printer = Printer { json: shared.is_json() };
+    if let Some(moving) = newest(shared)
+        .await?
+        .etcd_move
+        .filter(|it| it.state == "following" && it.addresses.contains(&addresses[0]))
+    {
+        return printer.answer("the cell follows this etcd already", move_json(&moving));
+    }
+    let mut lost = losses::of_limits(&etcd, &Connection::to_cell(shared).await?).await;
+    send(shared, &EtcdUser::default(), &Order::Follow { addresses: addresses.clone() }).await?;
+    let revision = import::copy(shared, &etcd).await?;
+    lost.extend(losses::of_protections(shared, args, url).await);
+    let mut lines = vec![
+        format!(
+            "copied revision {}; the cell follows etcd at {}",
+            with_separators(revision.unsigned_abs()),
+            addresses.join(",")
+        ),
+        "point etcd's clients at the cell, and then run `bramah etcd switch`".to_owned(),
+    ];
+    lines.extend(lost.iter().map(|loss| format!("WARNING: {loss}")));
+    printer.answer(
+        lines.join("\n"),
+        json!({ "state": "following", "addresses": addresses, "revision": revision, "losses": lost }),
+    )
+}
+
+/// The given member, and the first client URL of each other voter.
+async fn members(etcd: &Connection, args: &ImportArgs, url: &EtcdUrl) -> Result<Vec<String>, Failure> {
+    let list = etcd
+        .call(MEMBER_LIST, &pb::MemberListRequest::default())
+        .await
+        .map_err(|status| etcd.failure(&status))?;
+    let (given, has_tls) = (
+        list.header.unwrap_or_default().member_id,
+        url.https || args.from_ca_file.is_some() || args.from_cert_file.is_some(),
+    );
+    let scheme = if has_tls { "https://" } else { "http://" };
+    let others = list.members.iter().filter(|member| member.id != given && !member.is_learner);
+    let others =
+        others.filter_map(|member| member.client_ur_ls.iter().find_map(|url| url.strip_prefix(scheme)));
+    let all = [url.address.as_str()].into_iter().chain(others).map(|address| address.trim_end_matches('/'));
+    Ok(all.map(|address| if has_tls { format!("{scheme}{address}") } else { address.to_owned() }).collect())
+}
+
+async fn send(shared: &Shared, user: &EtcdUser, order: &Order) -> Result<(), Failure> {
+    let cell = Connection::to_cell(shared).await?.signed_in(user).await?;
+    let Err(status) = cell.with_limit(cell.limit + CHECKING_LIMIT).call(IMPORT, &order.request()).await
+    else {
+        return Ok(());
+    };
+    Err(match cell.failure(&status) {
+        failure if is_denied(&status) => {
+            failure.with_next("give a user with the root role: --user and --password-file")
+        }
+        failure if failure.exit == Exit::Unavailable => {
+            Failure { exit: Exit::Unknown, ..failure }.with_next("repeat the command")
+        }
+        _ if status == bramah_etcd::keyspace::Error::OutOfOrder.into() => {
+            Failure::refused("the replica runs a binary that cannot follow etcd")
+                .with_next("upgrade all replicas")
+        }
+        failure => failure,
+    })
+}
+
+pub(super) async fn order(shared: &Shared, user: &EtcdUser, order: Order) -> Result<(), Failure> {
+    send(shared, user, &order).await?;
+    let printer = Printer { json: shared.is_json() };
+    let (wanted, done) = match order {
+        Order::Finish { discard: false } => {
+            return printer.answer("the cell is not linked with etcd any more", json!({ "state": null }));
+        }
+        Order::Finish { discard: true } => (
+            "discarded",
+            "the keyspace is empty, and closed until `bramah etcd follow` or `bramah etcd finish`",
+        ),
+        Order::Switch { .. } => {
+            ("leading", "the cell is in charge; etcd is fenced, and kept current until `bramah etcd finish`")
+        }
+        Order::SwitchBack | Order::Follow { .. } => {
+            ("following", "etcd is in charge, and the cell follows it")
+        }
+    };
+    let deadline = Instant::now() + SWITCH_LIMIT;
+    loop {
+        let seen = newest(shared).await.map(|status| status.etcd_move.unwrap_or_default());
+        match seen {
+            Ok(moving) if moving.state == wanted => return printer.answer(done, move_json(&moving)),
+            Ok(moving) if !moving.state.starts_with("switching") => {
+                let why = [moving.given_up, moving.problem].into_iter().find(|it| !it.is_empty());
+                return Err(Failure::refused(format!(
+                    "the switch was given up: {}",
+                    why.unwrap_or(moving.state)
+                )));
+            }
+            _ if Instant::now() >= deadline => {
+                let failure =
+                    Failure::refused("the switch is not complete yet, and the cell goes on with it");
+                return Err(Failure { exit: Exit::Unknown, ..failure }.with_next("see `bramah etcd status`"));
+            }
+            _ => sleep(LOOK_EVERY).await,
+        }
+    }
+}
+
+pub(super) async fn unfence(shared: &Shared, url: &EtcdUrl, args: &ImportArgs) -> Result<(), Failure> {
+    let connection = source::connect(shared, args, url).await?;
+    let password = args.from_password_file.as_deref().map(read_secret).transpose()?;
+    let login = args.from_user.clone().zip(password.map(|it| it.trim().to_owned()));
+    let etcd =
+        Upstream::new(Arc::new(transport(&source::tls(args, url))?), vec![url.address.clone()], vec![login]);
+    let is_complete =
+        fence::lift(&etcd, None, || async { Ok(()) }).await.map_err(|status| match is_denied(&status) {
+            true => connection.failure(&status).with_next(
+                "give --from-user bramah-fence, and --from-password-file with the password of the fence",
+            ),
+            false => connection.failure(&status),
+        })?;
+    let text = match is_complete {
+        true => "etcd has no fence",
+        false => "etcd has no fence, but root still has its password: run `etcdctl user passwd root`",
+    };
+    Printer { json: shared.is_json() }.answer(text, json!({ "root_password_restored": is_complete }))
+}

@@ -1,0 +1,159 @@
+//! `bramah etcd follow`, `switch` and `finish`. A second cell stands in for etcd; `cargo xtask conformance` uses the real one.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use bramah_client::transport::Tcp;
+use bramah_etcd::methods::{self, Typed};
+use bramah_etcd::pb::watch_request::RequestUnion;
+use bramah_etcd::{Client, Status, pb};
+use prost::Message;
+use serde_json::Value;
+
+use crate::etcd_commands::await_keyspace;
+use crate::support::{PATIENCE, ProcessCell, assert_fails, look_until, stdout};
+
+async fn connect(cell: &ProcessCell) -> Client {
+    Client::connect(&Tcp, &cell.layout.addresses()).await.expect("the replica listens")
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn call<Q: Message, R: Message + Default>(
+    cell: &ProcessCell,
+    method: Typed<Q, R>,
+    request: Q,
+) -> Result<R, Status> {
+    connect(cell).await.call(method, &request).await
+}
+
+fn put(cell: &ProcessCell, key: &'static str, lease: i64) -> Result<i64, Status> {
+    let request = pb::PutRequest { key: key.into(), value: "v".into(), lease, ..Default::default() };
+    call(cell, methods::PUT, request).map(|response| response.header.unwrap().revision)
+}
+
+/// An etcd with one key, and a cell that follows it.
+fn following() -> (ProcessCell, ProcessCell) {
+    let folder = tempfile::tempdir().unwrap();
+    let credentials = folder.path().join("credentials");
+    std::fs::create_dir_all(credentials.join("_etcd")).unwrap();
+    std::fs::write(credentials.join("_etcd/fence-password"), "secret\n").unwrap();
+    let cell = ProcessCell::spawn(folder, 1, 1, &["--mirror-credentials", credentials.to_str().unwrap()]);
+    let etcd = ProcessCell::start(1);
+    cell.wait_for_leader();
+    [&etcd, &cell].into_iter().for_each(await_keyspace);
+    put(&etcd, "old", 0).unwrap();
+    assert_eq!(cell.json(&["etcd", "follow", "--from", &etcd.layout.addresses()])["revision"], 2);
+    (etcd, cell)
+}
+
+fn move_of(cell: &ProcessCell) -> Value {
+    cell.json(&["etcd", "status"])["move"].take()
+}
+
+/// Puts a key until it is told to stop, and checks that one watch sees each of these revisions.
+#[tokio::main(flavor = "current_thread")]
+async fn write_and_watch(address: String, stops: Arc<AtomicBool>) -> i64 {
+    let client = Client::connect(&Tcp, &address).await.unwrap();
+    let (mut requests, mut events) = client.open(methods::WATCH).await.unwrap();
+    let create = pb::WatchCreateRequest { key: "n".into(), start_revision: 2, ..Default::default() };
+    requests.send(&pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }).unwrap();
+    assert!(events.next().await.unwrap().unwrap().created);
+    let mut puts = 0;
+    while !stops.load(Relaxed) {
+        let request = pb::PutRequest { key: "n".into(), lease: 7, ..Default::default() };
+        let revision = client.call(methods::PUT, &request).await.unwrap().header.unwrap().revision;
+        let seen = tokio::time::timeout(PATIENCE, events.next())
+            .await
+            .unwrap()
+            .unwrap()
+            .unwrap()
+            .events
+            .remove(0)
+            .kv
+            .unwrap();
+        puts += 1;
+        assert_eq!((seen.mod_revision, seen.version), (revision, puts));
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    puts
+}
+
+/// Guarantee V-6.
+#[test]
+fn clients_notice_neither_switch_and_only_one_side_accepts_writes() {
+    let (etcd, cell) = following();
+    for id in [7, 8] {
+        call(&cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id, ttl: 600 }).unwrap();
+    }
+    let (stops, address) = (Arc::<AtomicBool>::default(), cell.layout.addresses());
+    let told = Arc::clone(&stops);
+    let client = std::thread::spawn(move || write_and_watch(address, told));
+    assert!(
+        call(&cell, methods::ROLE_ADD, pb::Name { name: "r".into() })
+            .unwrap_err()
+            .message
+            .contains("etcd finish")
+    );
+    assert_fails(&cell.run(&["etcd", "finish"]), 1, &["etcd is in charge"]);
+    assert_fails(&cell.run(&["etcd", "switch"]), 1, &["may still use etcd directly", "--force"]);
+    for _ in 0..2 {
+        assert_eq!(cell.json(&["etcd", "switch", "--force"])["state"], "leading");
+        put(&etcd, "straggler", 0).unwrap_err();
+    }
+    put(&cell, "new", 8).unwrap();
+    call(&cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id: 9, ttl: 600 }).unwrap();
+    for _ in 0..2 {
+        assert_eq!(cell.json(&["etcd", "switch", "--back"])["state"], "following");
+    }
+    let direct = put(&etcd, "direct", 9).unwrap();
+    stops.store(true, Relaxed);
+    assert!(client.join().unwrap() > 0);
+    for side in [&etcd, &cell] {
+        assert_eq!(stdout(&side.run(&["etcd", "ls"])), "direct\nn\nnew\nold\n");
+    }
+    assert!(cell.json(&["etcd", "switch", "--force"])["compared_revision"].as_i64() >= Some(direct));
+    assert!(cell.run(&["etcd", "finish"]).status.success() && move_of(&cell).is_null());
+    put(&etcd, "straggler", 0).unwrap_err();
+    assert_eq!(call(&cell, methods::LEASE_LEASES, pb::Empty {}).unwrap().leases.len(), 3);
+}
+
+#[test]
+fn a_rehearsal_is_discarded_and_a_lifted_fence_ends_the_standby() {
+    let (etcd, cell) = following();
+    let address = etcd.layout.addresses();
+    call(&etcd, methods::ROLE_ADD, pb::Name { name: "late".into() }).unwrap();
+    assert_fails(&cell.run(&["etcd", "switch", "--force"]), 1, &["users or roles were changed"]);
+    assert_eq!(cell.json(&["etcd", "finish", "--discard"])["state"], "discarded");
+    assert!(put(&cell, "lost", 0).unwrap_err().message.contains("bramah etcd status"));
+    cell.json(&["etcd", "follow", "--from", &address]);
+    cell.json(&["etcd", "switch", "--force"]);
+
+    let password = cell.folder.path().join("credentials/_etcd/fence-password");
+    let as_fence = ["--from-user", "bramah-fence", "--from-password-file", password.to_str().unwrap()];
+    assert_fails(&cell.run(&["etcd", "unfence", "--from", &address]), 1, &["--from-user bramah-fence"]);
+    cell.json(&[&["etcd", "unfence", "--from", &address], &as_fence[..]].concat());
+    put(&etcd, "open", 0).unwrap();
+    assert_eq!(look_until(|| move_of(&cell), |it| it["state"] != "leading")["state"], "standby_ended");
+    assert_fails(&cell.run(&["etcd", "switch", "--back"]), 1, &["the standby has ended"]);
+    put(&cell, "goes on", 0).unwrap();
+}
+
+#[test]
+fn an_import_fences_etcd_on_request() {
+    let [etcd, cell] = [(); 2].map(|()| ProcessCell::start(1));
+    [&etcd, &cell].into_iter().for_each(await_keyspace);
+    put(&etcd, "old", 0).unwrap();
+    assert_eq!(
+        cell.json(&["etcd", "import", "--fence", "--from", &etcd.layout.addresses()])["hashes_equal"],
+        true
+    );
+    assert!(put(&etcd, "late", 0).is_err() && put(&cell, "late", 0).is_ok());
+    let read = pb::RangeRequest { key: "leased".into(), keys_only: true, ..Default::default() };
+    call(&cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id: 7, ttl: 600 }).unwrap();
+    put(&cell, "leased", 7).unwrap();
+    assert_eq!(
+        call(&cell, methods::RANGE, read).unwrap().kvs[0].lease,
+        7,
+        "a read of keys only has the lease"
+    );
+}

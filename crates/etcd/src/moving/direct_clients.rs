@@ -1,0 +1,128 @@
+//! Finds clients that still talk to etcd directly, in its metrics.
+
+use std::time::Duration;
+
+use bramah_wire::transport::Transport;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{sleep, timeout};
+
+use super::upstream::{LABEL, Upstream};
+use crate::client::broken;
+use crate::{Code, Status};
+
+/// The cell's own keep-alive streams are brief, so one of the samples has none.
+const SAMPLES: u32 = 10;
+const PAUSE: Duration = Duration::from_millis(300);
+
+const FETCH_LIMIT: Duration = Duration::from_secs(3);
+const MAX_BYTES: usize = 16 << 20;
+
+/// What the members count together.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct Counts {
+    requests: f64,
+    watch_streams: f64,
+    keep_alive_streams: f64,
+}
+
+/// What shows that an etcd has other clients than the cell, which has one watch. Empty if nothing does.
+pub async fn direct_clients(etcd: &Upstream, has_tls: bool) -> Vec<String> {
+    let mut samples = Vec::new();
+    for _ in 0..SAMPLES {
+        let mut counts = Counts::default();
+        for address in &etcd.addresses {
+            let text = timeout(FETCH_LIMIT, fetch(&*etcd.transport, address, has_tls)).await;
+            let text = text.unwrap_or(Err(Status::of(Code::Unavailable, "no answer")));
+            if let Err(why) = text.and_then(|text| counts.add(&String::from_utf8_lossy(&text))) {
+                return vec![format!("the metrics of {address} cannot be read ({why})")];
+            }
+        }
+        samples.push(counts);
+        sleep(PAUSE).await;
+    }
+    findings(&samples)
+}
+
+fn findings(samples: &[Counts]) -> Vec<String> {
+    let least = |of: fn(&Counts) -> f64| samples.iter().map(of).fold(f64::MAX, f64::min);
+    let requests = samples.windows(2).map(|two| (two[1].requests - two[0].requests).abs()).sum();
+    let found = [
+        (requests, format!("requests in {} s", (PAUSE * SAMPLES).as_secs())),
+        (least(|it| it.watch_streams) - 1.0, "watch streams".to_owned()),
+        (least(|it| it.keep_alive_streams), "keep-alive streams".to_owned()),
+    ];
+    found
+        .into_iter()
+        .filter(|(count, _)| *count > 0.0)
+        .map(|(count, what)| format!("{what}: {count}"))
+        .collect()
+}
+
+impl Counts {
+    fn add(&mut self, metrics: &str) -> Result<(), Status> {
+        let (own, mut is_etcd) = (format!("client_api_version=\"{LABEL}\""), false);
+        for (series, value) in metrics.lines().filter_map(|line| line.rsplit_once(' ')) {
+            let (value, renews) = (value.parse().unwrap_or(0.0), series.contains("\"LeaseKeepAlive\""));
+            match series.split('{').next().unwrap_or_default() {
+                "etcd_server_client_requests_total" if !series.contains(&own) => self.requests += value,
+                "etcd_debugging_mvcc_watch_stream_total" => {
+                    (self.watch_streams, is_etcd) = (self.watch_streams + value, true)
+                }
+                "grpc_server_started_total" if renews => self.keep_alive_streams += value,
+                "grpc_server_handled_total" if renews => self.keep_alive_streams -= value,
+                _ => {}
+            }
+        }
+        if is_etcd { Ok(()) } else { Err(Status::of(Code::NotFound, "they do not count watch streams")) }
+    }
+}
+
+/// Without TLS, etcd takes all HTTP/2 for gRPC.
+async fn fetch(transport: &dyn Transport, address: &str, has_tls: bool) -> Result<Vec<u8>, Status> {
+    let (mut stream, mut text) = (transport.connect(address).await.map_err(broken)?, Vec::new());
+    if !has_tls {
+        stream
+            .write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())
+            .await
+            .map_err(broken)?;
+        return stream.take(MAX_BYTES as u64).read_to_end(&mut text).await.map(|_| text).map_err(broken);
+    }
+    let (calls, connection) = h2::client::handshake(stream).await.map_err(broken)?;
+    let _connection = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(connection));
+    let request = http::Request::get(format!("https://{address}/metrics")).body(()).map_err(broken)?;
+    let (response, _) = calls.ready().await.map_err(broken)?.send_request(request, true).map_err(broken)?;
+    let mut body = response.await.map_err(broken)?.into_body();
+    while let Some(piece) = body.data().await.transpose().map_err(broken)?.filter(|_| text.len() < MAX_BYTES)
+    {
+        let _ = body.flow_control().release_capacity(piece.len());
+        text.extend_from_slice(&piece);
+    }
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(own: u32, others: u32, watches: u32, renewing: u32) -> Counts {
+        let mut counts = Counts::default();
+        let text = format!(
+            "etcd_server_client_requests_total{{client_api_version=\"bramah\",type=\"unary\"}} {own}\n\
+             etcd_server_client_requests_total{{client_api_version=\"3.5\",type=\"unary\"}} {others}\n\
+             etcd_debugging_mvcc_watch_stream_total {watches}\n\
+             grpc_server_started_total{{grpc_method=\"LeaseKeepAlive\"}} 1e+03\n\
+             grpc_server_handled_total{{grpc_code=\"OK\",grpc_method=\"LeaseKeepAlive\"}} {}\n",
+            1_000 - renewing
+        );
+        counts.add(&text).unwrap();
+        counts
+    }
+
+    #[test]
+    fn only_the_traffic_of_others_counts() {
+        assert!(findings(&[sample(1, 7, 1, 3), sample(900, 7, 1, 0)]).is_empty());
+        let found = findings(&[sample(1, 7, 3, 1), sample(1, 9, 3, 2)]);
+        assert_eq!(found, ["requests in 3 s: 2", "watch streams: 2", "keep-alive streams: 1"]);
+        assert!(Counts::default().add("404 page not found").is_err());
+    }
+}

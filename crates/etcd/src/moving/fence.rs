@@ -1,0 +1,203 @@
+//! Closes an etcd to everybody but one user, by means of its Auth (guarantee V-6).
+//!
+//! An alarm would also block that user. How to undo the fence is stored in etcd, as the key of a permission, because a key would
+//! make a revision. So the fence can be lifted without the cell. Each function can be repeated after an interruption.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bramah_machine::keyspace::{Auth, Error, ROOT};
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::{Deserialize, Serialize};
+
+use super::upstream::{ANSWER_LIMIT, Upstream, is_denial};
+use crate::methods::{
+    AUTH_DISABLE, AUTH_ENABLE, AUTH_STATUS, RANGE, ROLE_ADD, ROLE_DELETE, ROLE_GET, ROLE_GRANT_PERMISSION,
+    ROLE_LIST, USER_ADD, USER_CHANGE_PASSWORD, USER_DELETE, USER_GET, USER_GRANT_ROLE, USER_LIST,
+    USER_REVOKE_ROLE,
+};
+use crate::{Code, Status, pb};
+
+/// The name of the user that passes the fence, and of the role that records how to undo it.
+pub const NAME: &str = "bramah-fence";
+
+/// How many changes are under way at once, so that they share etcd's syncs.
+const AT_ONCE: usize = 64;
+
+/// Auth as it was. The order of the fields is part of the stored format.
+#[derive(Serialize, Deserialize)]
+struct Before {
+    is_enabled: bool,
+    /// Each user with each of its roles.
+    roles: Vec<(String, String)>,
+    /// The hash of the password of `root`, if that user exists.
+    root: Option<Option<Bytes>>,
+}
+
+impl Before {
+    fn of(auth: &Auth) -> Before {
+        let roles = auth
+            .users()
+            .flat_map(|(name, user)| user.roles.iter().map(|role| (name.to_owned(), role.clone())));
+        let root = auth.user(ROOT).ok().map(|root| root.password.clone());
+        Before { is_enabled: auth.is_enabled(), roles: roles.collect(), root }
+    }
+
+    /// Enabled Auth does not let `root` lose its role.
+    fn revoked(&self) -> Vec<(String, String)> {
+        self.roles.iter().filter(|(user, _)| user != ROOT).cloned().collect()
+    }
+}
+
+fn name(name: &str) -> pb::Name {
+    pb::Name { name: name.to_owned() }
+}
+
+fn note() -> pb::RoleName {
+    pb::RoleName { role: NAME.to_owned() }
+}
+
+fn password_of(name: &str, password: &str) -> pb::Password {
+    pb::Password { name: name.to_owned(), password: password.to_owned(), ..Default::default() }
+}
+
+/// Success, also if this error says that the change was made before.
+pub fn unless<T>(done: Error, result: Result<T, Status>) -> Result<(), Status> {
+    result.err().filter(|status| *status != done.into()).map_or(Ok(()), Err)
+}
+
+async fn grant(etcd: &Upstream, user: &str, role: &str) -> Result<(), Status> {
+    etcd.call(USER_GRANT_ROLE, &pb::GrantRoleRequest { user: user.to_owned(), role: role.to_owned() })
+        .await
+        .map(drop)
+}
+
+async fn revoke(etcd: &Upstream, name: String, role: String) -> Result<(), Status> {
+    unless(Error::RoleNotGranted, etcd.call(USER_REVOKE_ROLE, &pb::RevokeRoleRequest { name, role }).await)
+}
+
+/// The revision of etcd's Auth; 0 for etcd 3.4, which does not tell it.
+pub async fn auth_revision(etcd: &Upstream) -> Result<u64, Status> {
+    match etcd.call(AUTH_STATUS, &pb::Empty {}).await {
+        Err(status) if status.code == Code::Unimplemented => Ok(0),
+        result => Ok(result?.auth_revision),
+    }
+}
+
+/// Whether etcd has the users and roles of this Auth, which it had at this revision.
+pub async fn has_auth(etcd: &Upstream, auth: &Auth, revision: u64) -> Result<bool, Status> {
+    let now = auth_revision(etcd).await?;
+    if now != 0 {
+        return Ok(now == revision);
+    }
+    let (users, roles) =
+        (etcd.call(USER_LIST, &pb::Empty {}).await?.users, etcd.call(ROLE_LIST, &pb::Empty {}).await?.roles);
+    let mut is_equal = users.len() == auth.users().count() && roles.len() == auth.roles().count();
+    for user in users {
+        let roles = etcd.call(USER_GET, &name(&user)).await?.roles;
+        is_equal &= auth.user(&user).is_ok_and(|own| own.roles == roles);
+    }
+    for role in roles.into_iter().filter(|role| role != ROOT) {
+        let granted = etcd.call(ROLE_GET, &pb::RoleName { role: role.clone() }).await?.perm;
+        let has = |grant| granted.contains(&pb::Permission::from(grant));
+        is_equal &=
+            auth.role(&role).is_ok_and(|own| own.grants.len() == granted.len() && own.grants.iter().all(has));
+    }
+    Ok(is_equal)
+}
+
+/// Records the Auth that etcd has, and adds the user with this password. That keeps nobody out yet.
+pub async fn prepare(etcd: &Upstream, auth: &Auth, password: &str) -> Result<(), Status> {
+    let before = Before::of(auth);
+    unless(Error::RoleExists, etcd.call(ROLE_ADD, &name(NAME)).await)?;
+    let key = postcard::to_stdvec(&before).expect("it can be encoded").into();
+    let perm = Some(pb::Permission { key, ..Default::default() });
+    etcd.call(ROLE_GRANT_PERMISSION, &pb::GrantPermissionRequest { name: NAME.to_owned(), perm }).await?;
+    for user in [NAME, ROOT].into_iter().filter(|user| *user == NAME || !before.is_enabled) {
+        let request =
+            pb::UserAddRequest { name: user.to_owned(), password: password.to_owned(), ..Default::default() };
+        unless(Error::UserExists, etcd.call(USER_ADD, &request).await)?;
+        grant(etcd, user, ROOT).await?;
+    }
+    etcd.sign_in().await
+}
+
+/// Takes all roles away, and gives `root` the same password.
+pub async fn close(etcd: &Upstream, auth: &Auth, password: &str) -> Result<(), Status> {
+    let before = Before::of(auth);
+    let revocations = stream::iter(before.revoked()).map(|(user, role)| revoke(etcd, user, role));
+    revocations.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+    if before.root.flatten().is_some() {
+        etcd.call(USER_CHANGE_PASSWORD, &password_of(ROOT, password)).await?;
+    }
+    if !before.is_enabled {
+        etcd.call(AUTH_ENABLE, &pb::Empty {}).await?;
+    }
+    Ok(())
+}
+
+/// Whether etcd refuses the client certificate alone. It cannot be made to refuse one for the name `root`.
+pub async fn keeps_out(etcd: &Upstream) -> Result<bool, Status> {
+    let outsider = etcd.without_login();
+    match outsider
+        .attempt(&outsider.client().await?, (RANGE, &Upstream::any_read()), ANSWER_LIMIT)
+        .await
+        .map_err(Status::from)
+    {
+        Err(status) if is_denial(&status) => Ok(true),
+        result => result.map(|_| false),
+    }
+}
+
+async fn recorded(etcd: &Upstream) -> Result<Option<Before>, Status> {
+    match etcd.call(ROLE_GET, &note()).await {
+        Err(status) if status == Error::RoleNotFound.into() => Ok(None),
+        result => Ok(result?.perm.first().and_then(|record| postcard::from_bytes(&record.key).ok())),
+    }
+}
+
+/// Whether etcd has a fence, or a part of one.
+pub async fn exists(etcd: &Upstream) -> Result<bool, Status> {
+    Ok(recorded(etcd).await?.is_some())
+}
+
+/// Undoes all of that, and asks `confirm` before each step. etcd 3.4 needs the password of `root` in plain text. Returns false if
+/// `root` keeps the password of the fence for lack of it.
+pub async fn lift<F: Future<Output = Result<(), Status>>>(
+    etcd: &Upstream,
+    root_password: Option<&str>,
+    confirm: impl Fn() -> F,
+) -> Result<bool, Status> {
+    let mut is_complete = true;
+    if let Some(before) = recorded(etcd).await? {
+        confirm().await?;
+        if !before.is_enabled {
+            etcd.call(AUTH_DISABLE, &pb::Empty {}).await?;
+        }
+        if let Some(Some(hash)) = &before.root {
+            let request = match etcd.is_oldest_version().await? {
+                true => root_password.map(|password| password_of(ROOT, password)),
+                false => {
+                    Some(pb::Password { hashed_password: STANDARD.encode(hash), ..password_of(ROOT, "") })
+                }
+            };
+            is_complete = request.is_some();
+            if let Some(request) = request {
+                confirm().await?;
+                etcd.call(USER_CHANGE_PASSWORD, &request).await?;
+            }
+        }
+        confirm().await?;
+        let grants =
+            stream::iter(before.revoked()).map(|(user, role)| async move { grant(etcd, &user, &role).await });
+        grants.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+        if before.root.is_none() {
+            unless(Error::UserNotFound, etcd.call(USER_DELETE, &name(ROOT)).await)?;
+        } else if !before.roles.contains(&(ROOT.to_owned(), ROOT.to_owned())) {
+            revoke(etcd, ROOT.to_owned(), ROOT.to_owned()).await?;
+        }
+    }
+    confirm().await?;
+    unless(Error::RoleNotFound, etcd.call(ROLE_DELETE, &note()).await)?;
+    unless(Error::UserNotFound, etcd.call(USER_DELETE, &name(NAME)).await).map(|()| is_complete)
+}

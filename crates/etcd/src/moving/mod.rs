@@ -1,0 +1,19 @@
+//! What a live move does with etcd (docs/etcd-moving.md).
+//!
+//! **Unstable.** This is not part of the public API.
+#![allow(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    clippy::missing_errors_doc,
+    reason = "internal"
+)]
+
+mod order;
+mod upstream;
+pub mod fence;
+mod direct_clients;
+
+pub use bramah_machine::internal::moving::Phase;
+pub use direct_clients::direct_clients;
+pub use order::Order;
+pub use upstream::{Failed, Login, Upstream};

@@ -1,0 +1,122 @@
+//! A revision as the operations that repeat it in another keyspace.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::Keyspace;
+use super::key_range::KeyRange;
+use super::leases::MAX_TTL;
+use super::store::Store;
+use super::version::{KeyEvent, Version, bytes_of};
+
+/// How many operations etcd accepts in a transaction by default.
+pub const MAX_CHANGES: usize = 128;
+
+/// A copied lease has this time to live until the real one is known.
+pub const UNKNOWN_TTL: i64 = MAX_TTL;
+
+/// A part of a revision. The order is part of the durable format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "part of the stored format")]
+pub enum Change {
+    /// Puts a key, with its value and its lease.
+    Put(Bytes, Bytes, i64),
+    /// Deletes keys.
+    Delete(KeyRange),
+    /// Revokes a lease. This is a whole revision.
+    Revoke(i64),
+}
+
+impl From<&Version> for Change {
+    fn from(version: &Version) -> Change {
+        match version.is_deletion() {
+            true => Change::Delete(KeyRange::key(version.key.clone())),
+            false => Change::Put(version.key.clone(), version.value.clone(), version.lease),
+        }
+    }
+}
+
+impl Change {
+    /// What it adds to a keyspace.
+    pub fn bytes(&self) -> u64 {
+        match self {
+            Change::Put(key, value, _) => bytes_of(key, value),
+            Change::Delete(range) => bytes_of(&range.start, &range.end),
+            Change::Revoke(_) => 0,
+        }
+    }
+
+    fn deleted(&self) -> Option<&Bytes> {
+        if let Change::Delete(range) = self { Some(&range.start) } else { None }
+    }
+}
+
+/// The changes of single keys that followed a readable revision, as few operations. `has_ended` says whether they may stand for the
+/// revocation of a lease that all these keys had.
+pub fn condensed(
+    store: &Store,
+    before: i64,
+    changes: Vec<Change>,
+    has_ended: impl Fn(i64) -> bool,
+) -> Vec<Change> {
+    if changes.len() <= MAX_CHANGES {
+        return changes;
+    }
+    let put = |change: &Change| if let Change::Put(key, ..) = change { Some(key.clone()) } else { None };
+    let (puts, mut ranges, mut rest) =
+        (BTreeSet::from_iter(changes.iter().filter_map(put)), Vec::new(), &changes[..]);
+    while let Some(first) = rest.first() {
+        let length = first.deleted().map_or(1, |start| {
+            let end = puts.range(start.clone()..).next().cloned().unwrap_or(Bytes::from_static(&[0]));
+            let following = KeyRange { start: start.clone(), end };
+            let pairs = store.scan(&following, before).flatten().zip(rest);
+            pairs.take_while(|(live, change)| change.deleted() == Some(&live.key)).count().max(1)
+        });
+        ranges.push(match first.deleted().zip(rest[length - 1].deleted()).filter(|_| length > 1) {
+            Some((start, last)) => {
+                Change::Delete(KeyRange { start: start.clone(), end: [&last[..], &[0]].concat().into() })
+            }
+            None => first.clone(),
+        });
+        rest = &rest[length..];
+    }
+    let lease_of =
+        |change: &Change| Some(store.scan(&KeyRange::key(change.deleted()?.clone()), before).next()??.lease);
+    let common = lease_of(&changes[0]).filter(|lease| ranges.len() > MAX_CHANGES && *lease != 0);
+    match common.filter(|lease| changes.iter().all(|it| lease_of(it) == Some(*lease)) && has_ended(*lease)) {
+        Some(lease) => vec![Change::Revoke(lease)],
+        None => ranges,
+    }
+}
+
+impl Keyspace {
+    /// Makes the next revision.
+    pub(crate) fn repeat(&mut self, changes: Vec<Change>, now_ms: u64, events: &mut Vec<KeyEvent>) {
+        self.store.begin();
+        for change in changes {
+            let keys: Vec<Bytes> = match change {
+                Change::Put(key, value, lease) => {
+                    // An error says that there is no lease, or that it is known.
+                    let _ = self.leases.grant(lease, UNKNOWN_TTL, now_ms);
+                    events.push(self.store.put(key, value, lease));
+                    continue;
+                }
+                Change::Delete(range) => {
+                    self.store.scan(&range, self.store.revision).flatten().map(|it| it.key.clone()).collect()
+                }
+                Change::Revoke(lease) => self.store.keys_of_lease(lease).cloned().collect(),
+            };
+            events.extend(keys.into_iter().map(|key| self.store.delete(key)));
+        }
+    }
+
+    /// Gives a lease the time to live that it has elsewhere, or ends it. One with keys stays until their deletion has been repeated.
+    pub(crate) fn copy_lease(&mut self, id: i64, ttl: Option<i64>, now_ms: u64) {
+        if ttl.is_some() || self.store.keys_of_lease(id).next().is_none() {
+            let _ = self.leases.remove(id);
+            let _ = ttl.map(|ttl| self.leases.grant(id, ttl.min(MAX_TTL), now_ms));
+        }
+    }
+}

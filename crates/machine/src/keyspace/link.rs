@@ -1,0 +1,87 @@
+//! The record of a live move from etcd (docs/etcd-moving.md).
+
+use serde::{Deserialize, Serialize};
+
+/// The etcd with which the keyspace is linked. The order of the fields is part of the durable format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
+pub struct Link {
+    /// The client addresses of its members, with `https://` if they use TLS.
+    pub addresses: Vec<String>,
+    /// Its cluster id.
+    pub cluster: u64,
+    /// How far the move has come.
+    pub phase: Phase,
+    /// Changes with the phase. A step that names another turn is refused, so a deposed leader takes none.
+    pub turn: u64,
+    /// The revision of etcd's Auth at which it was equal to that of the cell.
+    pub auth_revision: u64,
+    /// Why the cell itself has entered this phase, or empty.
+    pub why: String,
+    /// By how many revisions the copy or the standby is behind.
+    pub lag: u64,
+    /// Why the leader makes no progress, or empty.
+    pub trouble: String,
+    /// The last revision at which both sides were equal, or 0.
+    pub compared: i64,
+    /// The first difference between them, or empty.
+    pub difference: String,
+}
+
+/// A state of the move. The order is part of the durable format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "part of the stored format")]
+pub enum Phase {
+    /// The first copy is being imported.
+    Copying,
+    /// etcd is the source of truth.
+    Following,
+    /// The fence is being prepared.
+    Preparing,
+    /// The fence is being closed.
+    Switching,
+    /// The cell is the source of truth, and etcd its standby.
+    Leading,
+    /// Writes wait while the standby gets the last ones.
+    Draining,
+    /// The fence is being lifted.
+    Opening,
+    /// The standby has ended.
+    Alone,
+    /// The cell was restored, and cannot know which side is in charge.
+    Restored,
+    /// The copy was discarded. Clients that still come here must not find an empty keyspace.
+    Discarded,
+}
+
+impl Phase {
+    /// Whether calls go to etcd.
+    pub fn is_at_etcd(self) -> bool {
+        matches!(self, Phase::Following | Phase::Preparing | Phase::Switching | Phase::Opening)
+    }
+
+    /// Whether the keyspace changes by itself, as without a link.
+    pub fn is_writable(self) -> bool {
+        matches!(self, Phase::Leading | Phase::Alone)
+    }
+
+    /// Whether clients cannot use the keyspace at all.
+    pub fn is_closed(self) -> bool {
+        matches!(self, Phase::Copying | Phase::Restored | Phase::Discarded)
+    }
+
+    /// The cell leads only after the fence was closed, and etcd only after the cell has stopped (guarantee V-6).
+    pub(crate) fn may_become(self, next: Phase) -> bool {
+        use Phase::*;
+        matches!(
+            (self, next),
+            (Following, Preparing)
+                | (Preparing, Switching | Opening)
+                | (Switching, Leading | Opening)
+                | (Leading, Draining | Alone)
+                | (Draining, Leading | Opening | Alone)
+                | (Opening, Following)
+                | (Copying | Following | Restored, Discarded)
+        )
+    }
+}

@@ -1,0 +1,223 @@
+//! The steps of a live move from etcd. Only replicas send them (guarantee V-6).
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::State;
+use crate::keyspace::changes::Change;
+use crate::keyspace::link::{Link, Phase};
+use crate::keyspace::{Effects, Totals};
+use crate::mirror_table::Scope;
+use crate::{Path, Refusal};
+
+/// The link is this [internal](Path::is_internal) file.
+const LINK: &str = "/ls/etcd";
+
+/// A step of the move.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
+pub struct Move {
+    /// The [turn](Link::turn) for which the step is meant. The first one is random.
+    pub turn: u64,
+    /// What to do.
+    pub step: MoveStep,
+}
+
+/// The order is part of the durable format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, missing_docs, reason = "part of the stored format")]
+pub enum MoveStep {
+    /// Closes an unused keyspace for the import from this etcd.
+    Begin { addresses: Vec<String>, cluster: u64 },
+    /// Enters a phase, if the keyspace is at the `revision`.
+    Enter { phase: Phase, revision: Option<i64>, why: String },
+    /// Repeats the revisions of etcd that follow `after`.
+    Copy { after: i64, revisions: Vec<Vec<Change>> },
+    /// Copies the times to live of leases, which are absent for those that have ended, and the compaction.
+    Align { leases: Vec<(i64, Option<i64>)>, compacted: i64 },
+    /// Records what the leader sees.
+    Report { lag: u64, trouble: String },
+    /// Records a comparison. An empty `difference` says that both sides were equal.
+    Compared { revision: i64, difference: String },
+    /// Records the revision of etcd's Auth after the fence was lifted.
+    SetAuthRevision(u64),
+    /// Removes the link, and leaves the keyspace to the cell.
+    End,
+}
+
+impl Move {
+    pub(crate) fn may_take_long(&self) -> bool {
+        let MoveStep::Copy { revisions, .. } = &self.step else { return false };
+        let is_one = |it: &Change| {
+            matches!(it, Change::Put(..)) || matches!(it, Change::Delete(range) if range.is_key())
+        };
+        !revisions.iter().flatten().all(is_one)
+    }
+
+    pub(crate) fn apply(self, state: &mut State, effects: &mut Effects) -> Result<(), Refusal> {
+        let Move { turn, step } = self;
+        if let MoveStep::Begin { addresses, cluster } = step {
+            return state.begin_move(addresses, cluster, turn);
+        }
+        let overtaken = || Refusal::invalid("the move has gone on meanwhile; see `bramah etcd status`");
+        let mut link =
+            state.etcd_link().filter(|link| link.turn == turn).ok_or_else(overtaken)?.as_ref().clone();
+        let (current, is_copy) = (state.keyspace.store().revision(), link.phase.is_at_etcd());
+        match step {
+            MoveStep::Enter { phase, revision, why }
+                if link.phase.may_become(phase) && revision.is_none_or(|it| it == current) =>
+            {
+                match phase {
+                    // Clients may have renewed them until now, in etcd.
+                    Phase::Leading => state.keyspace.leases.renew_all(state.time_ms),
+                    Phase::Discarded => state.keyspace.clear(),
+                    _ => {}
+                }
+                link = Link { why, ..entered(link, phase) };
+            }
+            MoveStep::Copy { after, revisions } if is_copy && after == current => {
+                return state.copy_revisions(revisions, effects);
+            }
+            MoveStep::Align { leases, compacted } if is_copy => {
+                leases.into_iter().for_each(|(id, ttl)| state.keyspace.copy_lease(id, ttl, state.time_ms));
+                state.keyspace.store.compacted = state.keyspace.store.compacted.max(compacted.min(current));
+            }
+            MoveStep::Report { lag, trouble } => (link.lag, link.trouble) = (lag, trouble),
+            MoveStep::Compared { .. } if !link.difference.is_empty() => {}
+            MoveStep::Compared { revision, difference } if difference.is_empty() => link.compared = revision,
+            MoveStep::Compared { difference, .. } => link.difference = difference,
+            MoveStep::SetAuthRevision(revision) => link.auth_revision = revision,
+            MoveStep::End
+                if link.phase.is_writable() || matches!(link.phase, Phase::Restored | Phase::Discarded) =>
+            {
+                if link.phase == Phase::Restored {
+                    state.keyspace.leases.renew_all(state.time_ms);
+                }
+                state.set_etcd_link(None);
+                return Ok(());
+            }
+            _ => return Err(overtaken()),
+        }
+        state.count_keyspace();
+        state.set_etcd_link(Some(link));
+        Ok(())
+    }
+}
+
+fn entered(link: Link, phase: Phase) -> Link {
+    Link {
+        phase,
+        turn: link.turn.wrapping_add(1),
+        why: String::new(),
+        lag: 0,
+        trouble: String::new(),
+        ..link
+    }
+}
+
+impl State {
+    /// The etcd from which the keyspace is being moved.
+    #[doc(hidden)]
+    pub fn etcd_link(&self) -> Option<&Arc<Link>> {
+        self.etcd_link.as_ref()
+    }
+
+    /// The phase of that move.
+    #[doc(hidden)]
+    pub fn move_phase(&self) -> Option<Phase> {
+        self.etcd_link().map(|link| link.phase)
+    }
+
+    fn begin_move(&mut self, addresses: Vec<String>, cluster: u64, turn: u64) -> Result<(), Refusal> {
+        let is_new = [1, self.tree.first_generation as i64].contains(&self.keyspace.store().revision());
+        let refusal = match self.move_phase() {
+            _ if self.keyspace.is_importing() => "an import is under way; an interrupted one ends after 30 s",
+            Some(phase) if !matches!(phase, Phase::Copying | Phase::Discarded) => {
+                "the cell is linked with an etcd already; see `bramah etcd status`"
+            }
+            _ if self.mirrors().any(|it| matches!(it.target, Scope::Keys(_))) => {
+                "the cell has a mirror of keys; remove it first"
+            }
+            _ if !is_new || self.keyspace.bytes() > 0 => {
+                "the keyspace has been used; follow etcd with a new cell"
+            }
+            _ => {
+                let (why, trouble, difference) = Default::default();
+                let phase = Phase::Copying;
+                let link = Link {
+                    addresses,
+                    cluster,
+                    phase,
+                    turn,
+                    auth_revision: 0,
+                    why,
+                    lag: 0,
+                    trouble,
+                    compared: 0,
+                    difference,
+                };
+                self.set_etcd_link(Some(link));
+                return Ok(());
+            }
+        };
+        Err(Refusal::invalid(refusal))
+    }
+
+    /// The copy follows from the entry that completes it, so that it is never writable.
+    pub(super) fn follow_if_imported(&mut self, totals: Totals) {
+        let is_complete = !self.keyspace.is_importing() && self.keyspace.totals() == totals;
+        if let Some(link) = self.etcd_link().filter(|link| link.phase == Phase::Copying && is_complete) {
+            let link = entered(Link::clone(link), Phase::Following);
+            self.set_etcd_link(Some(Link { auth_revision: totals.auth_revision, ..link }));
+        }
+    }
+
+    fn copy_revisions(&mut self, revisions: Vec<Vec<Change>>, effects: &mut Effects) -> Result<(), Refusal> {
+        let puts = revisions.iter().flatten().filter(|it| matches!(it, Change::Put(..)));
+        let growth: u64 = puts.map(Change::bytes).sum();
+        if growth > self.keyspace_quota().saturating_sub(self.keyspace.bytes()) {
+            return Err(Refusal::invalid(
+                "the keyspace is full; give the replicas more memory, or raise the quota of /",
+            ));
+        }
+        for changes in revisions {
+            self.keyspace.repeat(changes, self.time_ms, &mut effects.events);
+        }
+        self.count_keyspace();
+        Ok(())
+    }
+
+    /// After the restored moment, either side may have taken over.
+    pub(crate) fn doubt_etcd_link(&mut self) {
+        let link = self.etcd_link().and_then(|link| match link.phase {
+            Phase::Alone => None,
+            Phase::Discarded => Some(Link::clone(link)),
+            _ => Some(entered(Link::clone(link), Phase::Restored)),
+        });
+        self.set_etcd_link(link);
+    }
+
+    fn set_etcd_link(&mut self, link: Option<Link>) {
+        match &link {
+            Some(link) => self.write_internal(
+                Path::internal(LINK),
+                postcard::to_stdvec(link).expect("a link can be encoded").into(),
+            ),
+            None => drop(self.tree.nodes.remove(&Path::internal(LINK))),
+        }
+        self.etcd_link = link.map(Arc::new);
+    }
+
+    /// For a state that was read from a snapshot.
+    pub(crate) fn load_etcd_link(&mut self) -> Result<(), String> {
+        let link =
+            self.tree.contents(&Path::internal(LINK)).ok().map(|file| postcard::from_bytes(&file.contents));
+        self.etcd_link =
+            link.transpose().map_err(|_| "the record of the move from etcd is malformed")?.map(Arc::new);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

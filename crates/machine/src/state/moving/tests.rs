@@ -1,0 +1,130 @@
+//! The rules of a move from etcd.
+
+use bytes::Bytes;
+
+use super::*;
+use crate::Principal;
+use crate::keyspace::changes::condensed;
+use crate::keyspace::{Call, Delete, Error, ImportStep, KeyRange, Operation, Origin, Put, Step};
+use crate::testing::Cell;
+
+fn call(state: &mut State, operation: Operation) -> Result<(), Error> {
+    let origin = Origin { sender: 1, number: state.keyspace.senders.calls + 1, settled: 0 };
+    let mut effects = Effects { sender: Some(1), ..Effects::default() };
+    state
+        .call_keyspace(Call { origin, token: None, operation }, &Principal::anonymous(), false, &mut effects)
+        .unwrap();
+    effects.replies.pop().unwrap().1.map(drop)
+}
+
+fn put(key: &str, lease: i64) -> Operation {
+    Operation::Step(Step::Put(Put {
+        key: key.to_owned().into(),
+        value: Some("v".into()),
+        lease: Some(lease),
+        returns_previous: false,
+    }))
+}
+
+fn take(state: &mut State, step: MoveStep) -> bool {
+    let turn = state.etcd_link().map_or(7, |link| link.turn);
+    Move { turn, step }.apply(state, &mut Effects::default()).is_ok()
+}
+
+fn enter(state: &mut State, phase: Phase) -> bool {
+    take(state, MoveStep::Enter { phase, revision: None, why: String::new() })
+}
+
+fn begin(state: &mut State) -> bool {
+    take(state, MoveStep::Begin { addresses: vec!["e:1".into()], cluster: 1 })
+}
+
+fn following() -> State {
+    let mut state = Cell::newest().state;
+    assert!(begin(&mut state));
+    assert_eq!(call(&mut state, put("a", 0)), Err(Error::Importing));
+    for step in [ImportStep::Begin, ImportStep::Finish(state.keyspace.totals())] {
+        call(&mut state, Operation::Import(1, step)).unwrap();
+    }
+    state
+}
+
+fn reloaded(state: &State) -> State {
+    let mut bytes = Vec::new();
+    state.write_snapshot(&mut bytes).unwrap();
+    State::read_snapshot(&mut &bytes[..]).unwrap()
+}
+
+/// Guarantee V-6.
+#[test]
+fn the_cell_writes_only_between_the_two_switches() {
+    use Phase::*;
+    let mut state = following();
+    for phase in [Preparing, Switching, Leading, Draining, Opening, Following] {
+        assert!(phase == Leading || state.move_phase() == Some(Draining) || !enter(&mut state, Leading));
+        let late = Move { turn: state.etcd_link().unwrap().turn, step: MoveStep::End };
+        assert!(enter(&mut state, phase) && late.apply(&mut state, &mut Effects::default()).is_err());
+        state = reloaded(&state);
+        let copy = MoveStep::Copy { after: state.keyspace.store().revision(), revisions: Vec::new() };
+        assert_eq!(take(&mut state, copy), ![Leading, Draining].contains(&phase));
+        assert_eq!(call(&mut state, put("a", 0)).is_ok(), phase == Leading);
+        assert_eq!(take(&mut state.clone(), MoveStep::End), phase == Leading);
+    }
+}
+
+#[test]
+fn a_copy_makes_no_revision_of_its_own_and_leases_begin_anew_at_the_switch() {
+    let mut state = following();
+    assert!(take(
+        &mut state,
+        MoveStep::Copy { after: 1, revisions: vec![vec![Change::Put("a".into(), "v".into(), 5)]] }
+    ));
+    assert!(take(&mut state, MoveStep::Align { leases: vec![(5, Some(10))], compacted: -1 }));
+    let upkeep = |state: &mut State, ms| {
+        state.time_ms += ms;
+        call(state, Operation::Upkeep { ends_leases: true, compacts_to: Some(3) }).unwrap();
+        state.keyspace.store().revision()
+    };
+    assert_eq!(upkeep(&mut state, 60_000), 2);
+    assert!([Phase::Preparing, Phase::Switching, Phase::Leading].into_iter().all(|it| enter(&mut state, it)));
+    assert_eq!([upkeep(&mut state, 10_000), upkeep(&mut state, 1)], [2, 3]);
+    assert!(state.keyspace.store().get(b"a").is_none());
+}
+
+#[test]
+fn a_discarded_or_restored_keyspace_is_closed_until_an_operator_decides() {
+    for is_restored in [false, true] {
+        let mut state = following();
+        take(
+            &mut state,
+            MoveStep::Copy { after: 1, revisions: vec![vec![Change::Put("a".into(), "v".into(), 0)]] },
+        );
+        match is_restored {
+            true => state.begin_history(3, 1_800_000_000_000).map(drop).unwrap(),
+            false => assert!(enter(&mut state, Phase::Discarded)),
+        }
+        assert!(!state.keyspace_is_open() && call(&mut state, put("b", 0)).is_err());
+        assert_eq!(begin(&mut state.clone()), !is_restored);
+        assert!(take(&mut state, MoveStep::End) && call(&mut state, put("b", 0)).is_ok());
+        assert_eq!(state.keyspace.store().get(b"a").is_some(), is_restored);
+    }
+}
+
+#[test]
+fn large_deletions_are_repeated_as_a_range_or_a_revocation() {
+    let range = Delete { range: KeyRange::prefix(Bytes::from_static(b"k")), returns_previous: false };
+    for deletion in [Operation::Revoke(5), Operation::Step(Step::Delete(range))] {
+        let mut original = Cell::newest().state;
+        call(&mut original, Operation::Grant { id: 5, ttl: 60 }).unwrap();
+        (0..400)
+            .for_each(|number| call(&mut original, put(&format!("k{number:03}"), number % 2 * 5)).unwrap());
+        let mut copy = original.keyspace.clone();
+        call(&mut original, deletion).unwrap();
+        let store = original.keyspace.store();
+        let changes = store.events_from(402, |_| false).map(|it| Change::from(&*it.version)).collect();
+        let changes = condensed(store, 401, changes, |_| true);
+        assert_eq!(changes.len(), 1);
+        copy.repeat(changes, 0, &mut Vec::new());
+        assert!(copy.store().versions().eq(store.versions()));
+    }
+}

@@ -1,0 +1,215 @@
+//! Repeats the revisions of etcd in the keyspace, while etcd is in charge.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_cell::internal::Backoff;
+use bramah_etcd::methods::{RANGE, WATCH};
+use bramah_etcd::moving::Upstream;
+use bramah_etcd::pb::event::EventType;
+use bramah_etcd::pb::watch_request::RequestUnion;
+use bramah_etcd::{Responses, Status, pb};
+use bramah_machine::internal::moving::{Change, MAX_CHANGES, MoveStep, Phase, condensed};
+use bramah_machine::keyspace::{Error, KeyRange};
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::{Instant, sleep};
+
+use super::leases::LEASE_PAUSE;
+use super::record::{OVERTAKEN, refusal};
+use crate::etcd::linked::Connections;
+use crate::etcd::service::Etcd;
+
+/// Revisions share a log entry up to this size.
+const ENTRY_BYTES: u64 = 512 << 10;
+
+/// How many revisions may wait. Their memory is limited too, by the bytes that a permit stands for.
+const WAITING: usize = 4_096;
+const WAITING_BYTES: u64 = 16 << 20;
+
+/// A watch that is behind and brings nothing for this long is at a member that has lost its cluster.
+const SILENCE_LIMIT: Duration = Duration::from_secs(3);
+
+/// A member of etcd may fail and another one take over without a warning.
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const MAX_PAUSE: Duration = Duration::from_millis(500);
+
+/// The number of a revision, its changes, and its share of the memory.
+type Revision = (i64, Vec<Change>, OwnedSemaphorePermit);
+
+impl Etcd {
+    /// Runs for as long as it is polled.
+    pub(super) async fn keep_copy(&self) {
+        let (mut backoff, mut worked) = (Backoff::up_to(MAX_PAUSE), Instant::now());
+        loop {
+            let Err(status) = self.copy(&mut worked).await;
+            if worked.elapsed() >= PATIENCE {
+                self.linked.forget(PATIENCE);
+                let _ = self.report(None, format!("the copy does not follow etcd: {status}")).await;
+            } else {
+                backoff.reset();
+            }
+            backoff.wait().await;
+        }
+    }
+
+    async fn copy(&self, worked: &mut Instant) -> Result<Infallible, Status> {
+        self.barrier().await?;
+        let etcd = self.connections().await?;
+        let client = etcd.inside.client().await?;
+        let all = Bytes::from_static(&[0]);
+        let start_revision = self.revision() + 1;
+        let create = pb::WatchCreateRequest {
+            key: all.clone(),
+            range_end: all,
+            start_revision,
+            fragment: true,
+            ..Default::default()
+        };
+        let (sender, receiver) = mpsc::channel(WAITING);
+        let reading = async {
+            let (mut requests, responses) = client.open(WATCH).await?;
+            requests.send(&pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) })?;
+            read(responses, &sender).await
+        };
+        let Err(status) = tokio::select! {
+            ended = reading => ended,
+            ended = self.write_revisions(receiver) => return ended,
+            ended = self.supervise_copy(&etcd, worked) => ended,
+        };
+        Err(etcd.inside.failed(&client, status).into())
+    }
+
+    async fn write_revisions(&self, mut waiting: mpsc::Receiver<Revision>) -> Result<Infallible, Status> {
+        let mut next = None;
+        loop {
+            let (number, changes, _memory) = match next.take() {
+                Some(revision) => revision,
+                None => waiting.recv().await.ok_or(Status::STOPPED)?,
+            };
+            let (store, after) = (self.linked_keyspace()?.1.store().clone(), number - 1);
+            let count = changes.len();
+            let first = match count > MAX_CHANGES {
+                true => {
+                    self.long(move || {
+                        condensed(&store, after, changes, |it| store.keys_of_lease(it).count() == count)
+                    })
+                    .await?
+                }
+                false => changes,
+            };
+            let mut bytes: u64 = first.iter().map(Change::bytes).sum();
+            let mut revisions = vec![first];
+            while let Ok(revision) = waiting.try_recv() {
+                bytes += revision.1.iter().map(Change::bytes).sum::<u64>();
+                // A long one is condensed against the revision before it.
+                if bytes > ENTRY_BYTES
+                    || revision.1.len() > MAX_CHANGES
+                    || revision.0 != number + revisions.len() as i64
+                {
+                    next = Some(revision);
+                    break;
+                }
+                revisions.push(revision.1);
+            }
+            let step = MoveStep::Copy { after, revisions };
+            while let Err(status) = self.note(step.clone()).await {
+                if status != OVERTAKEN || !self.is_at_etcd() {
+                    return Err(status);
+                }
+            }
+        }
+    }
+
+    /// Notices a watch that is silent, and copies what is in no event.
+    async fn supervise_copy(&self, etcd: &Connections, worked: &mut Instant) -> Result<Infallible, Status> {
+        let mut last = (self.revision(), Instant::now());
+        loop {
+            let ours = self.revision();
+            let theirs = self.revision_of_etcd(etcd).await?;
+            if theirs < ours {
+                return Err(refusal(
+                    "etcd has gone back to an earlier revision; run `bramah etcd finish --discard`",
+                ));
+            }
+            sleep(LEASE_PAUSE).await;
+            let (link, keyspace) = self.linked_keyspace()?;
+            let (reached, compacted) = (keyspace.store().revision(), keyspace.store().compacted());
+            drop(keyspace);
+            if reached >= theirs || reached > last.0 {
+                (last, *worked) = ((reached, Instant::now()), Instant::now());
+            } else if last.1.elapsed() < SILENCE_LIMIT {
+                continue;
+            } else {
+                return Err(Status::TIMED_OUT);
+            }
+            if link.phase == Phase::Following {
+                self.report(Some((theirs - reached).max(0).unsigned_abs()), String::new()).await?;
+                let compacted = compaction(&etcd.inside, compacted, reached.min(theirs)).await?;
+                self.copy_leases(&etcd.inside, link.turn, compacted)
+                    .await
+                    .or_else(|it| if it == OVERTAKEN { Ok(()) } else { Err(it) })?;
+            }
+        }
+    }
+}
+
+/// Groups the events of a watch by revision. The fragments of a response may divide one.
+async fn read(
+    mut responses: Responses<pb::WatchResponse>,
+    revisions: &mpsc::Sender<Revision>,
+) -> Result<Infallible, Status> {
+    let memory = Arc::new(Semaphore::new(WAITING_BYTES as usize));
+    let mut open: Option<(i64, Vec<Change>)> = None;
+    loop {
+        let response = responses.next().await?.ok_or(Status::STOPPED)?;
+        if response.compact_revision > 0 {
+            return Err(refusal(
+                "etcd has compacted revisions that the copy lacks; run `bramah etcd finish --discard`, and follow again",
+            ));
+        } else if response.canceled {
+            return Err(Status::new(bramah_etcd::Code::Unavailable, response.cancel_reason));
+        }
+        let mut complete = Vec::new();
+        for event in response.events {
+            let (is_deletion, kv) = (event.r#type() == EventType::Delete, event.kv.unwrap_or_default());
+            complete.extend(open.take_if(|(number, _)| *number != kv.mod_revision));
+            let change = if is_deletion {
+                Change::Delete(KeyRange::key(kv.key))
+            } else {
+                Change::Put(kv.key, kv.value, kv.lease)
+            };
+            open.get_or_insert((kv.mod_revision, Vec::new())).1.push(change);
+        }
+        complete.extend(open.take_if(|_| !response.fragment));
+        for (number, changes) in complete {
+            // Two revisions are held outside the queue, and must leave room for the next.
+            let bytes = changes.iter().map(Change::bytes).sum::<u64>().min(WAITING_BYTES / 4) as u32;
+            let share = Arc::clone(&memory).acquire_many_owned(bytes).await.map_err(|_| Status::STOPPED)?;
+            revisions.send((number, changes, share)).await.map_err(|_| Status::STOPPED)?;
+        }
+    }
+}
+
+/// The oldest readable revision of etcd, if that is between these two. Only a costly call tells it directly.
+async fn compaction(etcd: &Upstream, known: i64, newest: i64) -> Result<i64, Status> {
+    let is_compacted = |revision| async move {
+        match etcd
+            .call(RANGE, &pb::RangeRequest { revision, serializable: true, ..Upstream::any_read() })
+            .await
+        {
+            Err(status) if status == Error::Compacted.into() => Ok(true),
+            result => result.map(|_| false),
+        }
+    };
+    let (mut gone, mut readable) = (known.max(1), newest);
+    if gone >= newest || !is_compacted(gone).await? {
+        return Ok(known);
+    }
+    while readable - gone > 1 {
+        let middle = i64::midpoint(gone, readable);
+        *(if is_compacted(middle).await? { &mut gone } else { &mut readable }) = middle;
+    }
+    Ok(readable)
+}

@@ -1,0 +1,273 @@
+//! Takes the calls of clients to the side that is in charge, and holds them while that changes.
+//!
+//! etcd's fence refuses the keys of a replica that has missed a switch. It does not cover leases in all versions of etcd, so the answer
+//! to such a call counts only if the cell confirms afterwards that no switch has begun.
+
+use std::time::Duration;
+
+use bramah_cell::internal::Backoff;
+use bramah_etcd::methods::{COMPACT, LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, RANGE, TXN, Typed};
+use bramah_etcd::moving::{Failed, Upstream};
+use bramah_etcd::{Code, Method, Status, pb};
+use bramah_machine::State;
+use bramah_machine::internal::moving::{Link, Phase};
+use bramah_machine::keyspace::{Applied, Branches, Error, Operation, Query, Reading, Reply, Txn};
+use prost::Message;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::messages;
+use crate::etcd::audit::Audited;
+use crate::etcd::service::{Etcd, Handler};
+use crate::etcd::writer::CALL_LIMIT;
+
+/// How long the answer to a write waits for the copy, so that a later watch at this replica begins after it.
+const COPY_LIMIT: Duration = Duration::from_secs(1);
+
+/// The longest pause before a call that etcd has not done is tried again.
+const MAX_PAUSE: Duration = Duration::from_millis(200);
+
+/// The credentials are read again after failures, but not more often than this.
+const REREAD_AFTER: Duration = Duration::from_secs(5);
+
+const LONG_BYTES: u64 = 256 << 10;
+
+const FROZEN_AUTH: Status = Status::of(
+    Code::FailedPrecondition,
+    "etcdserver: users and roles cannot be changed before `bramah etcd finish`",
+);
+
+/// The state of one call across its tries.
+struct Passage {
+    deadline: Instant,
+    /// etcd may have done it for a lease already.
+    is_repeated: bool,
+}
+
+impl Passage {
+    fn new() -> Passage {
+        Passage { deadline: Instant::now() + CALL_LIMIT, is_repeated: false }
+    }
+}
+
+fn unavailable(why: impl std::fmt::Display) -> Status {
+    Status::new(
+        Code::Unavailable,
+        format_args!("etcdserver: the cell cannot pass the call on to etcd: {why}"),
+    )
+}
+
+impl Etcd {
+    /// Whether calls go to etcd, as far as this replica knows.
+    pub(in crate::etcd) fn is_at_etcd(&self) -> bool {
+        self.front.cell.read(State::move_phase).is_some_and(Phase::is_at_etcd)
+    }
+
+    /// etcd's response, or `None` if the cell is in charge.
+    async fn pass_on_call<Q: Message, R: Message + Default>(
+        &self,
+        call: (Typed<Q, R>, &Q),
+        passage: &mut Passage,
+    ) -> Result<Option<R>, Status> {
+        let mut backoff = Backoff::up_to(MAX_PAUSE);
+        while let Some(link) = self.link().filter(|link| link.phase.is_at_etcd()) {
+            let why = match self.try_at_etcd(&link, call, passage).await {
+                Ok(response) => return Ok(Some(response)),
+                Err(Failed::Refused(status)) => return Err(status),
+                Err(Failed::Unknown(_)) if matches!(call.0.0, Method::Txn | Method::Compact) => {
+                    return Err(Status::TIMED_OUT);
+                }
+                Err(Failed::NotDone(why) | Failed::Unknown(why)) => why,
+            };
+            tokio::select! {
+                biased;
+                () = self.until_turn_ends(link.turn) => {}
+                () = sleep(backoff.fail()) => {}
+            }
+            if Instant::now() >= passage.deadline {
+                self.linked.forget(REREAD_AFTER);
+                return Err(if passage.is_repeated { Status::TIMED_OUT } else { unavailable(why) });
+            }
+        }
+        Ok(None)
+    }
+
+    async fn try_at_etcd<Q: Message, R: Message + Default>(
+        &self,
+        link: &Link,
+        call: (Typed<Q, R>, &Q),
+        passage: &mut Passage,
+    ) -> Result<R, Failed> {
+        let (is_fenced, held) = (
+            matches!(call.0.0, Method::Range | Method::Txn | Method::Compact),
+            unavailable("a switch is under way"),
+        );
+        if matches!(link.phase, Phase::Switching | Phase::Opening) {
+            return Err(Failed::NotDone(held));
+        }
+        let etcd = self.linked.to(&link.addresses).await.map_err(Failed::NotDone)?;
+        let client = tokio::select! {
+            biased;
+            client = timeout_at(passage.deadline, etcd.outside.client()) => client.unwrap_or(Err(Status::TIMED_OUT)),
+            () = self.until_turn_ends(link.turn) => Err(held),
+        };
+        let limit = passage.deadline.saturating_duration_since(Instant::now());
+        let result = etcd.outside.attempt(&client.map_err(Failed::NotDone)?, call, limit).await;
+        if !is_fenced && !matches!(result, Err(Failed::NotDone(_))) {
+            let confirmed = self.confirm_turn(link.turn).await;
+            passage.is_repeated |=
+                matches!(result, Err(Failed::Unknown(_))) || (confirmed.is_err() && result.is_ok());
+            confirmed.map_err(Failed::Unknown)?;
+        }
+        result
+    }
+
+    /// After a barrier: waits until the copy has all that etcd has acknowledged.
+    pub(in crate::etcd) async fn catch_up_with_etcd(&self) -> Result<(), Status> {
+        let mut passage = Passage::new();
+        let Some(response) = self.pass_on_call((RANGE, &Upstream::any_read()), &mut passage).await? else {
+            return Ok(());
+        };
+        let copied =
+            timeout_at(passage.deadline, self.until_revision(messages::revision(response.header))).await;
+        copied.map_err(|_| {
+            Status::of(
+                Code::Unavailable,
+                "etcdserver: the cell's copy of etcd is behind; see `bramah etcd status`",
+            )
+        })
+    }
+
+    async fn write_at_etcd(
+        &self,
+        operation: &Operation,
+        passage: &mut Passage,
+    ) -> Result<Option<Applied>, Status> {
+        let done = |it: pb::Done| Applied { revision: messages::revision(it.header), reply: Reply::Done };
+        let leased = |it: pb::LeaseResponse| Applied {
+            revision: messages::revision(it.header),
+            reply: Reply::Lease(it.ttl.max(0)),
+        };
+        Ok(match *operation {
+            Operation::Step(ref step) => {
+                let txn = Txn(vec![Branches { then: vec![step.clone()], ..Branches::default() }]);
+                self.txn_at_etcd(&txn, passage).await?.map(|Applied { revision, reply }| match reply {
+                    Reply::Txn(_, mut steps) => {
+                        Applied { revision, reply: steps.pop().map_or(Reply::Done, |it| it.reply) }
+                    }
+                    reply => Applied { revision, reply },
+                })
+            }
+            Operation::Txn(ref txn) => self.txn_at_etcd(txn, passage).await?,
+            Operation::Compact(revision) => self
+                .pass_on_call((COMPACT, &pb::CompactionRequest { revision, physical: false }), passage)
+                .await?
+                .map(done),
+            Operation::Grant { id, ttl } => self
+                .pass_on_call((LEASE_GRANT, &pb::LeaseGrantRequest { id, ttl }), passage)
+                .await?
+                .map(leased),
+            Operation::Revoke(id) => {
+                self.pass_on_call((LEASE_REVOKE, &pb::LeaseId { id }), passage).await?.map(done)
+            }
+            Operation::Renew(id) => {
+                self.pass_on_call((LEASE_KEEP_ALIVE, &pb::LeaseId { id }), passage).await?.map(leased)
+            }
+            _ => return Err(Error::Importing.into()),
+        })
+    }
+
+    async fn txn_at_etcd(&self, txn: &Txn, passage: &mut Passage) -> Result<Option<Applied>, Status> {
+        let response = self.pass_on_call((TXN, &messages::txn(txn, 0)), passage).await?;
+        Ok(response.map(|response| messages::applied(txn, 0, response)))
+    }
+}
+
+impl Handler {
+    /// Does an operation while the keyspace is linked with an etcd.
+    pub(in crate::etcd) async fn write_linked(&self, operation: Operation) -> Result<Applied, Status> {
+        let phase = self.cell().read(State::move_phase);
+        match operation {
+            Operation::Import(..) | Operation::SetTokenKey(_) | Operation::Upkeep { .. } => {
+                return self.write_here(operation).await;
+            }
+            Operation::Auth(_) if phase != Some(Phase::Alone) => return Err(FROZEN_AUTH),
+            _ => {}
+        }
+        let mut passage = Passage::new();
+        let result = self.write_in_charge(&operation, &mut passage).await;
+        let reply = match (&operation, &result) {
+            _ if !passage.is_repeated => return result,
+            (Operation::Grant { ttl, .. }, Err(status)) if *status == Error::LeaseExists.into() => {
+                Reply::Lease(*ttl)
+            }
+            (Operation::Revoke(_), Err(status)) if *status == Error::LeaseNotFound.into() => Reply::Done,
+            _ => return result,
+        };
+        Ok(Applied { revision: self.etcd.revision(), reply })
+    }
+
+    async fn write_in_charge(&self, operation: &Operation, passage: &mut Passage) -> Result<Applied, Status> {
+        let etcd = &self.etcd;
+        loop {
+            match etcd.link() {
+                Some(link) if link.phase.is_at_etcd() => {
+                    // etcd sees only the identity of the cell.
+                    self.permit(|access| operation.permit(&access)).await?;
+                    let Some(applied) = etcd.write_at_etcd(operation, passage).await? else { continue };
+                    if let Some(audited) = Audited::of(&etcd.front.observer, &self.caller, operation) {
+                        audited.report(&etcd.front.observer, &applied);
+                    }
+                    if link.trouble.is_empty()
+                        && matches!(applied.reply, Reply::Put(_) | Reply::Deleted(..) | Reply::Txn(..))
+                    {
+                        let _ = timeout(COPY_LIMIT, etcd.until_revision(applied.revision)).await;
+                    }
+                    return Ok(applied);
+                }
+                Some(link) if link.phase == Phase::Draining => {
+                    let ended = timeout_at(passage.deadline, etcd.until_turn_ends(link.turn)).await;
+                    ended.map_err(|_| unavailable("a switch is under way"))?;
+                }
+                link => match self.write_here(operation.clone()).await {
+                    // A switch has overtaken it.
+                    Err(status)
+                        if status == Error::Importing.into()
+                            && etcd.link().map(|it| it.turn) != link.map(|it| it.turn) => {}
+                    result => return result,
+                },
+            }
+        }
+    }
+
+    /// etcd's response to a read. `None` if the cell is in charge, or if the response would be long: only the copy sends that within the
+    /// memory for clients.
+    pub(in crate::etcd) async fn range_at_etcd(
+        &self,
+        query: &Query,
+    ) -> Result<Option<pb::RangeResponse>, Status> {
+        self.permit(|access| access.permit_read(&query.range)).await?;
+        let of_copy =
+            self.look(|keyspace, _| keyspace.store().begin_read(&Query { revision: 0, ..query.clone() }))?;
+        if !matches!(of_copy, Reading::Done(found) if found.versions.iter().map(|it| it.bytes()).sum::<u64>() <= LONG_BYTES)
+        {
+            return Ok(None);
+        }
+        let response = self.etcd.pass_on_call((RANGE, &messages::range(query)), &mut Passage::new()).await?;
+        Ok(response.map(|response| {
+            self.etcd.sample(query, &response);
+            pb::RangeResponse {
+                header: Some(self.etcd.header(messages::revision(response.header))),
+                ..response
+            }
+        }))
+    }
+
+    /// The same for a question about leases. The caller has passed a barrier.
+    pub(in crate::etcd) async fn ask_etcd<Q: Message, R: Message + Default>(
+        &self,
+        method: Typed<Q, R>,
+        request: &Q,
+    ) -> Result<Option<R>, Status> {
+        self.etcd.pass_on_call((method, request), &mut Passage::new()).await
+    }
+}

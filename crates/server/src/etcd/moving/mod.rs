@@ -1,0 +1,16 @@
+//! The live move from etcd (docs/etcd-moving.md, guarantee V-6).
+//!
+//! Every replica passes its clients' calls on while etcd is in charge (`forward`), and serves watches from its copy, so these do not
+//! notice a switch. The leader keeps that copy (`copy`), or keeps etcd current (`standby`), and takes the `steps` of a switch.
+
+mod messages;
+mod record;
+mod comparison;
+mod forward;
+mod leases;
+mod copy;
+mod standby;
+mod steps;
+mod orders;
+
+pub(crate) use steps::carry_out_move;

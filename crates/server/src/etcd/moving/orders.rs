@@ -1,0 +1,191 @@
+//! Checks what an operator asks for, and begins it. The leader does the rest.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use bramah_etcd::Status;
+use bramah_etcd::methods::{ALARM, STATUS, USER_LIST};
+use bramah_etcd::moving::{Order, direct_clients, fence};
+use bramah_etcd::pb;
+use bramah_machine::State;
+use bramah_machine::internal::LAPSE_VERSION;
+use bramah_machine::internal::moving::{Link, MoveStep, Phase};
+use bramah_machine::keyspace::ROOT;
+use tokio::time::timeout;
+
+use super::record::refusal;
+use crate::etcd::audit::report_order;
+use crate::etcd::service::{Etcd, Handler};
+
+/// More members than any etcd has, and a host name with a scheme and a port.
+const MAX_ADDRESSES: usize = 32;
+const MAX_ADDRESS_BYTES: usize = 280;
+
+/// The copy or the standby must get this close before a switch, within this time, because calls wait for the rest.
+/// The copy takes many revisions at once, and the standby one.
+const LAG: RangeInclusive<i64> = -20..=1_000;
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
+
+impl Handler {
+    /// The caller administers the keyspace.
+    pub(in crate::etcd) async fn obey(&self, order: Order) -> Result<pb::Done, Status> {
+        let etcd = &self.etcd;
+        etcd.barrier().await?;
+        if self.cell().read(State::version) < LAPSE_VERSION {
+            return Err(refusal(
+                "a live move needs cell version 6: upgrade all replicas, and remove `hold_version`",
+            ));
+        }
+        let link = || {
+            etcd.link().ok_or_else(|| {
+                refusal("the cell is not linked with an etcd; begin with `bramah etcd follow`")
+            })
+        };
+        let operation = match order {
+            Order::Follow { addresses } => {
+                // The replicas send their credentials to these addresses.
+                self.permit_administering_tree()?;
+                etcd.begin_move(addresses).await.map(|()| "etcd_follow")
+            }
+            Order::Switch { force } => etcd.switch(&*link()?, force).await.map(|()| "etcd_switch"),
+            Order::SwitchBack => etcd.switch_back(&*link()?).await.map(|()| "etcd_switch_back"),
+            Order::Finish { discard } => {
+                etcd.finish(etcd.link().as_deref(), discard).await.map(|()| "etcd_finish")
+            }
+        };
+        report_order(&etcd.front.observer, &self.caller, operation?);
+        etcd.barrier().await?;
+        Ok(pb::Done { header: Some(etcd.current_header()) })
+    }
+}
+
+fn wrong_state(link: &Link) -> Status {
+    refusal(match link.phase {
+        Phase::Copying | Phase::Discarded => {
+            "the cell has no copy of etcd; run `bramah etcd follow`".to_owned()
+        }
+        Phase::Alone => format!(
+            "the standby has ended, because {}; go back with a snapshot, or run `bramah etcd finish`",
+            link.why
+        ),
+        Phase::Restored => {
+            "the cell was restored; run `bramah etcd finish`, with --discard if etcd is in charge".to_owned()
+        }
+        Phase::Following => "etcd is in charge; run `bramah etcd switch` first, or give --discard".to_owned(),
+        Phase::Leading => "the cell is in charge; run `bramah etcd switch --back` first".to_owned(),
+        _ => "a switch is under way; see `bramah etcd status`".to_owned(),
+    })
+}
+
+impl Etcd {
+    async fn begin_move(&self, addresses: Vec<String>) -> Result<(), Status> {
+        if !(1..=MAX_ADDRESSES).contains(&addresses.len())
+            || addresses.iter().any(|it| it.len() > MAX_ADDRESS_BYTES)
+        {
+            return Err(refusal(format_args!("etcd must have 1 to {MAX_ADDRESSES} addresses")));
+        }
+        self.linked.forget(Duration::ZERO);
+        let etcd = self.linked.to(&addresses).await?;
+        let unusable = |status| {
+            refusal(format_args!(
+                "the replica cannot use etcd as root: {status}; see the folder _etcd of `mirror_credentials`"
+            ))
+        };
+        let users = etcd.outside.call(USER_LIST, &pb::Empty {}).await.map_err(unusable)?.users;
+        let status = etcd.outside.call(STATUS, &pb::Empty {}).await?;
+        let (cluster, has) =
+            (status.header.unwrap_or_default().cluster_id, |name| users.iter().any(|user| user == name));
+        let obstacle = if self
+            .front
+            .cell
+            .members()
+            .iter()
+            .any(|(_, member, _)| addresses[0].trim_start_matches("https://") == member.client_address)
+        {
+            "these are the addresses of the cell itself"
+        } else if has(fence::NAME) || fence::exists(&etcd.outside).await? {
+            "etcd has the fence of another move; lift it with `bramah etcd unfence`"
+        } else if !etcd.outside.call(ALARM, &pb::AlarmRequest::default()).await?.alarms.is_empty() {
+            "etcd has an alarm; see `etcdctl alarm list`"
+        } else if has(ROOT) && etcd.root_password().is_none() && etcd.outside.is_oldest_version().await? {
+            "etcd 3.4 can get the password of root back only in plain text; let the replicas sign in as root"
+        } else {
+            return self.take_step(rand::random(), MoveStep::Begin { addresses, cluster }).await;
+        };
+        Err(refusal(obstacle))
+    }
+
+    async fn switch(&self, link: &Link, force: bool) -> Result<(), Status> {
+        match link.phase {
+            Phase::Following => {}
+            Phase::Preparing | Phase::Switching | Phase::Leading => return Ok(()),
+            _ => return Err(wrong_state(link)),
+        }
+        let (etcd, auth) = (self.connections().await?, self.linked_keyspace()?.1.auth().clone());
+        etcd.fence_password()?;
+        if !fence::has_auth(&etcd.outside, &auth, link.auth_revision).await? {
+            return Err(refusal(
+                "users or roles were changed in etcd; run `bramah etcd finish --discard`, and follow again",
+            ));
+        }
+        self.check_both_sides(link).await?;
+        let found = if force { Vec::new() } else { direct_clients(&etcd.outside, etcd.has_tls).await };
+        if !found.is_empty() {
+            let found = found.join("; ");
+            return Err(refusal(format_args!(
+                "clients may still use etcd directly ({found}); move them to the cell, or give --force"
+            )));
+        }
+        self.enter(link.turn, Phase::Preparing, "").await
+    }
+
+    async fn switch_back(&self, link: &Link) -> Result<(), Status> {
+        match link.phase {
+            Phase::Following | Phase::Draining | Phase::Opening => Ok(()),
+            Phase::Preparing | Phase::Switching => self.enter(link.turn, Phase::Opening, "").await,
+            Phase::Leading => {
+                self.check_both_sides(link).await?;
+                self.enter(link.turn, Phase::Draining, "").await
+            }
+            _ => Err(wrong_state(link)),
+        }
+    }
+
+    /// Refuses a switch unless both sides are equal, and close together.
+    async fn check_both_sides(&self, link: &Link) -> Result<(), Status> {
+        if let Some(problem) = [&link.difference, &link.trouble].into_iter().find(|it| !it.is_empty()) {
+            return Err(refusal(problem));
+        }
+        let etcd = self.connections().await?;
+        self.compare(&etcd).await?;
+        let close = async {
+            while !LAG.contains(&(self.revision_of_etcd(&etcd).await? - self.revision())) {
+                tokio::time::sleep(crate::front::LOOK_EVERY).await;
+            }
+            Ok(())
+        };
+        timeout(CATCH_UP_LIMIT, close)
+            .await
+            .unwrap_or_else(|_| Err(refusal("the other side is too far behind; try again with fewer writes")))
+    }
+
+    async fn finish(&self, link: Option<&Link>, discard: bool) -> Result<(), Status> {
+        let Some(link) = link else {
+            return if discard {
+                Err(refusal("the cell is not linked with an etcd, so nothing was discarded"))
+            } else {
+                Ok(())
+            };
+        };
+        match (link.phase, discard) {
+            (Phase::Discarded, true) => Ok(()),
+            (Phase::Copying | Phase::Following | Phase::Restored, true) => {
+                self.enter(link.turn, Phase::Discarded, "").await
+            }
+            (Phase::Leading | Phase::Alone | Phase::Restored | Phase::Discarded, false) => {
+                self.take_step(link.turn, MoveStep::End).await
+            }
+            _ => Err(wrong_state(link)),
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Reads and changes the replicated record of the move.
+
+use std::sync::Arc;
+
+use bramah_cell::internal::{propose_tagged, until_state};
+use bramah_etcd::{Code, Status};
+use bramah_machine::internal::moving::{Link, Move, MoveStep, Phase};
+use bramah_machine::keyspace::Keyspace;
+use tokio::time::Instant;
+
+use crate::etcd::failures;
+use crate::etcd::linked::Connections;
+use crate::etcd::service::Etcd;
+use crate::etcd::writer::CALL_LIMIT;
+
+pub(super) const OVERTAKEN: Status = Status::of(Code::Aborted, "the move has gone on meanwhile");
+
+pub(super) fn refusal(why: impl ToString) -> Status {
+    Status::new(Code::FailedPrecondition, why)
+}
+
+impl Etcd {
+    pub(super) fn link(&self) -> Option<Arc<Link>> {
+        self.front.cell.read(|state| state.etcd_link().cloned())
+    }
+
+    /// The record and the keyspace of one state.
+    pub(super) fn linked_keyspace(&self) -> Result<(Arc<Link>, Keyspace), Status> {
+        self.front
+            .cell
+            .read(|state| Some((Arc::clone(state.etcd_link()?), state.keyspace().clone())))
+            .ok_or(OVERTAKEN)
+    }
+
+    pub(super) async fn connections(&self) -> Result<Arc<Connections>, Status> {
+        self.linked.to(&self.link().ok_or(OVERTAKEN)?.addresses).await
+    }
+
+    pub(super) fn revision(&self) -> i64 {
+        self.front.cell.read(|state| state.keyspace().store().revision())
+    }
+
+    pub(super) async fn until_revision(&self, revision: i64) {
+        until_state(&self.front.cell, |state| state.keyspace().store().revision() >= revision).await;
+    }
+
+    pub(super) async fn until_turn_ends(&self, turn: u64) {
+        until_state(&self.front.cell, |state| state.etcd_link().is_none_or(|link| link.turn != turn)).await;
+    }
+
+    /// Fails unless this is still the turn, by the leader's word.
+    pub(super) async fn confirm_turn(&self, turn: u64) -> Result<(), Status> {
+        self.barrier().await?;
+        self.link().filter(|link| link.turn == turn).map(drop).ok_or(OVERTAKEN)
+    }
+
+    pub(super) async fn take_step(&self, turn: u64, step: MoveStep) -> Result<(), Status> {
+        let outcome =
+            propose_tagged(&self.front.cell, &Move { turn, step }, Instant::now() + CALL_LIMIT).await;
+        match outcome.map_err(|error| failures::of_proposal(&error))? {
+            Ok(_) => Ok(()),
+            Err(_) if self.link().is_some_and(|link| link.turn != turn && !link.phase.is_closed()) => {
+                Err(OVERTAKEN)
+            }
+            Err(why) => Err(refusal(why)),
+        }
+    }
+
+    /// Takes a step that suits every turn.
+    pub(super) async fn note(&self, step: MoveStep) -> Result<(), Status> {
+        self.take_step(self.link().ok_or(OVERTAKEN)?.turn, step).await
+    }
+
+    pub(super) async fn enter(&self, turn: u64, phase: Phase, why: impl ToString) -> Result<(), Status> {
+        self.take_step(turn, MoveStep::Enter { phase, revision: None, why: why.to_string() }).await
+    }
+
+    /// Records the lag and the trouble, if they are news.
+    pub(super) async fn report(&self, lag: Option<u64>, trouble: String) -> Result<(), Status> {
+        let link = self.link().ok_or(OVERTAKEN)?;
+        match lag.unwrap_or(link.lag) {
+            lag if lag == link.lag && trouble == link.trouble => Ok(()),
+            lag => self.take_step(link.turn, MoveStep::Report { lag, trouble }).await,
+        }
+    }
+
+    /// The revision of etcd, by a linearizable read.
+    pub(super) async fn revision_of_etcd(&self, etcd: &Connections) -> Result<i64, Status> {
+        let header = etcd.inside.header().await?;
+        match self.link().ok_or(OVERTAKEN)?.cluster == header.cluster_id {
+            true => Ok(header.revision),
+            false => Err(refusal("another etcd cluster answers at the addresses of the move")),
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! What the leader does in each phase. All of it can be repeated by the next leader.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_cell::internal::{Backoff, until_state, while_leading};
+use bramah_etcd::Status;
+use bramah_etcd::moving::fence;
+use bramah_machine::State;
+use bramah_machine::internal::moving::{Link, MoveStep, Phase};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::copy::{MAX_PAUSE, PATIENCE};
+use super::leases;
+use super::record::refusal;
+use crate::etcd::service::Etcd;
+use crate::etcd::writer::CALL_LIMIT;
+use crate::front::LOOK_EVERY;
+
+/// A switch that fails for this long is given up, before the calls that it holds run out of time.
+const SWITCH_LIMIT: Duration = Duration::from_secs(4);
+
+const UNFENCED: &str =
+    "no fence keeps out a certificate for the name root; give the replicas another one, and a password";
+
+/// Runs for as long as it is polled.
+pub(crate) async fn carry_out_move(etcd: Arc<Etcd>) {
+    let cell = &etcd.front.cell;
+    let is_stale =
+        |link: &Arc<Link>| link.phase.is_closed() || (link.phase.is_at_etcd() && !link.trouble.is_empty());
+    let watch_copy = async {
+        loop {
+            let is_stale = etcd.link().as_ref().is_some_and(is_stale);
+            etcd.linked.is_stale.send_if_modified(|known| std::mem::replace(known, is_stale) != is_stale);
+            sleep(LOOK_EVERY).await;
+        }
+    };
+    tokio::join!(biased; watch_copy, while_leading(cell.leadership(), |_| etcd.lead_move()));
+}
+
+impl Etcd {
+    async fn lead_move(&self) {
+        use Phase::{Draining, Following, Leading, Opening, Preparing, Switching};
+        loop {
+            // Without a move, no entry should wake this task.
+            while self.link().is_none() {
+                sleep(LOOK_EVERY).await;
+            }
+            let duties = async {
+                tokio::join!(
+                    biased;
+                    self.during(Phase::is_at_etcd, || self.keep_copy()),
+                    self.during(|it| matches!(it, Leading | Draining), || self.keep_standby()),
+                    self.during(|it| matches!(it, Preparing | Switching | Leading | Draining | Opening), || self.hold_leases()),
+                    self.during(|it| matches!(it, Following | Leading), || async {
+                        // The clients that a switch has held come first.
+                        sleep(PATIENCE).await;
+                        self.compare_regularly().await;
+                    }),
+                    self.take_steps(),
+                )
+            };
+            tokio::select! {
+                biased;
+                () = until_state(&self.front.cell, |state| state.etcd_link().is_none()) => self.linked.forget(Duration::ZERO),
+                _ = duties => {}
+            }
+        }
+    }
+
+    /// Runs a duty whenever the move is in one of some phases.
+    async fn during<F: Future<Output = ()>>(&self, is_due: fn(Phase) -> bool, duty: impl Fn() -> F) {
+        let until = |wanted: bool| {
+            until_state(&self.front.cell, move |state: &State| {
+                state.move_phase().is_some_and(is_due) == wanted
+            })
+        };
+        loop {
+            until(true).await;
+            tokio::select! {
+                biased;
+                () = until(false) => {}
+                () = duty() => until(false).await,
+            }
+        }
+    }
+
+    async fn take_steps(&self) {
+        while let Some(link) = self.link() {
+            tracing::info!(phase = ?link.phase, why = link.why, "the move from etcd is in this phase");
+            tokio::select! {
+                biased;
+                () = self.until_turn_ends(link.turn) => {}
+                () = self.complete_phase(&link) => {}
+            }
+        }
+    }
+
+    /// Never returns.
+    async fn complete_phase(&self, link: &Link) {
+        let (began, mut backoff) = (Instant::now(), Backoff::up_to(MAX_PAUSE));
+        loop {
+            let result = match link.phase {
+                Phase::Preparing => self.prepare(link.turn).await,
+                Phase::Switching => self.take_over(link.turn).await,
+                Phase::Opening => self.open(link).await,
+                Phase::Draining => {
+                    sleep(SWITCH_LIMIT.saturating_sub(began.elapsed())).await;
+                    self.enter(link.turn, Phase::Leading, "etcd did not get the last writes in time").await
+                }
+                _ => pending().await,
+            };
+            if let Some(status) = result.err().filter(|_| began.elapsed() >= SWITCH_LIMIT) {
+                let _ = match link.phase {
+                    Phase::Preparing | Phase::Switching => {
+                        self.enter(link.turn, Phase::Opening, status).await
+                    }
+                    _ => self.report(None, format!("the switch back cannot go on: {status}")).await,
+                };
+            }
+            backoff.wait().await;
+        }
+    }
+
+    /// Does all that calls need not wait for.
+    async fn prepare(&self, turn: u64) -> Result<(), Status> {
+        let (etcd, auth) = (self.connections().await?, self.linked_keyspace()?.1.auth().clone());
+        self.confirm_turn(turn).await?;
+        fence::prepare(&etcd.inside, &auth, etcd.fence_password()?).await?;
+        // None may be about to expire. An id may also have been granted again, with another time to live.
+        let renewed = leases::renew(&etcd.inside, &Vec::from_iter(leases::ids(&etcd.inside).await?)).await?;
+        let ours = self.linked_keyspace()?.1.leases().clone();
+        let changed =
+            renewed.into_iter().filter(|(id, ttl)| *ttl > 0 && ours.get(*id).is_none_or(|it| it.ttl != *ttl));
+        self.align(turn, &Vec::from_iter(changed.map(|(id, ttl)| (id, Some(ttl))))).await?;
+        self.enter(turn, Phase::Switching, "").await
+    }
+
+    async fn take_over(&self, turn: u64) -> Result<(), Status> {
+        let (etcd, auth) = (self.connections().await?, self.linked_keyspace()?.1.auth().clone());
+        self.confirm_turn(turn).await?;
+        fence::close(&etcd.inside, &auth, etcd.fence_password()?).await?;
+        let (is_closed, revision) =
+            tokio::try_join!(fence::keeps_out(&etcd.outside), self.revision_of_etcd(&etcd))?;
+        if !is_closed {
+            return self.enter(turn, Phase::Opening, UNFENCED).await;
+        }
+        let behind = |_| refusal("the copy did not get the last writes in time");
+        timeout(CALL_LIMIT / 2, self.until_revision(revision)).await.map_err(behind)?;
+        self.copy_leases(&etcd.inside, turn, -1).await?;
+        self.take_step(
+            turn,
+            MoveStep::Enter { phase: Phase::Leading, revision: Some(revision), why: String::new() },
+        )
+        .await
+    }
+
+    async fn open(&self, link: &Link) -> Result<(), Status> {
+        let etcd = self.connections().await?;
+        fence::lift(&etcd.inside, etcd.root_password(), || self.confirm_turn(link.turn)).await?;
+        self.take_step(link.turn, MoveStep::SetAuthRevision(fence::auth_revision(&etcd.inside).await?))
+            .await?;
+        self.enter(link.turn, Phase::Following, &link.why).await
+    }
+}

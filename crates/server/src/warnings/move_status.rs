@@ -1,0 +1,51 @@
+//! How a live move from etcd is doing. Every replica can tell, because the leader records it in the state.
+
+use bramah_machine::State;
+use bramah_machine::internal::moving::Phase;
+use bramah_wire::v1::EtcdMove;
+
+/// The topic of warnings about the move.
+pub(crate) const TOPIC: &str = "move";
+
+/// The states that users see.
+pub(crate) const STATES: [&str; 8] = [
+    "copying",
+    "following",
+    "switching",
+    "leading",
+    "switching_back",
+    "standby_ended",
+    "restored",
+    "discarded",
+];
+
+pub(crate) fn of(state: &State) -> Option<EtcdMove> {
+    let link = state.etcd_link()?;
+    let [copying, following, switching, leading, switching_back, standby_ended, restored, discarded] = STATES;
+    let name = match link.phase {
+        Phase::Copying => copying,
+        Phase::Following => following,
+        Phase::Preparing | Phase::Switching => switching,
+        Phase::Leading => leading,
+        Phase::Draining | Phase::Opening => switching_back,
+        Phase::Alone => standby_ended,
+        Phase::Restored => restored,
+        Phase::Discarded => discarded,
+    };
+    let problem = match link.phase {
+        Phase::Alone => format!("etcd is no standby any more, because {}: the way back is a snapshot", link.why),
+        Phase::Restored => "the cell was restored during a move from etcd, and its keyspace is closed: run `bramah etcd finish`, with --discard if etcd is in charge".to_owned(),
+        Phase::Copying | Phase::Discarded => String::new(),
+        _ if link.trouble.is_empty() => link.difference.clone(),
+        _ => link.trouble.clone(),
+    };
+    Some(EtcdMove {
+        state: name.to_owned(),
+        addresses: link.addresses.clone(),
+        lag: link.lag,
+        compared_revision: link.compared.unsigned_abs(),
+        differs: !link.difference.is_empty(),
+        problem,
+        given_up: if link.phase == Phase::Alone { String::new() } else { link.why.clone() },
+    })
+}
