@@ -114,6 +114,7 @@ func (p *pair) compare(kind string, request proto.Message, answers [2]answer) bo
 		}
 	}
 	same := answers[0].refusal == answers[1].refusal && proto.Equal(answers[0].message, answers[1].message)
+	same = same || refusesStrangerFirst(request, answers)
 	tally := p.counts[kind]
 	tally.all++
 	if !same {
@@ -122,6 +123,13 @@ func (p *pair) compare(kind string, request proto.Message, answers [2]answer) bo
 	}
 	p.counts[kind] = tally
 	return same
+}
+
+// refusesStrangerFirst returns whether Bramah has refused a caller before it read a write that etcd found invalid.
+func refusesStrangerFirst(request proto.Message, answers [2]answer) bool {
+	isStranger := strings.HasSuffix(answers[1].refusal, "invalid auth token") ||
+		strings.HasSuffix(answers[1].refusal, "user name is empty")
+	return isStranger && changesKeys(request) && strings.Contains(answers[0].refusal, "InvalidArgument")
 }
 
 func (p *pair) print(kind string, request proto.Message, answers [2]answer) {

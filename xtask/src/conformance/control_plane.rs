@@ -133,6 +133,10 @@ impl ControlPlane {
         self.launch(CONTROLLER_MANAGER, &arguments)
     }
 
+    pub(super) fn stop(&mut self) {
+        self.running.clear();
+    }
+
     /// Ends all programs, and starts an API server alone. It knows only what the store has.
     pub(super) fn restart_api_server_alone(&mut self, store_urls: &str, options: &str) -> Result<()> {
         self.running.retain(|(name, _)| *name == "kubectl");

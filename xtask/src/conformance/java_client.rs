@@ -1,4 +1,4 @@
-//! A Java client that openapi-generator makes of `/openapi.json`, on a new cell and on a recovered one, whose numbers need 64 bits.
+//! A Java client that openapi-generator makes of `/openapi.json`, on a new cell and on a restored one, whose numbers need 64 bits.
 
 use std::fs;
 
@@ -44,10 +44,16 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         )
     };
     tally.step("it works on a new cell", || check("counted 5000000000 "))?;
+    setting.bramah(&format!("--addresses {address} snapshot save cell.backup"))?;
     cluster.kill_leader()?;
-    setting.bramah("member recover --yes --data store/data-1")?;
+    fs::remove_dir_all(setting.folder.join("store/data-1"))?;
+    let member = &cluster.members[0];
+    setting.bramah(&format!(
+        "snapshot restore --yes cell.backup --data store/data-1 --member 1={}/{address}",
+        member.peers
+    ))?;
     cluster.revive()?;
-    tally.step("it works on a recovered cell", || check("counted 10000000000 "))?;
+    tally.step("it works on a restored cell", || check("counted 10000000000 "))?;
     tally.step("its path was a nested one", || {
         contains(&setting.bramah(&format!("--addresses {address} ls /app"))?, "visits")
     })

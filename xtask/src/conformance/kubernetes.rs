@@ -9,14 +9,16 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use super::control_plane::{ControlPlane, is_ready};
+use super::live_move::Pair;
 use crate::http;
 use crate::processes::{Output, Process};
 use crate::suite::programs::{read, within};
 use crate::suite::setting::Setting;
-use crate::suite::stores::Cluster;
+use crate::suite::stores::{Cluster, Store};
 use crate::suite::tally::Tally;
 
 const NODES: usize = 50;
+const MOVED_NODES: usize = 10;
 
 /// A command of kubectl, and the number and image of the pods afterwards.
 const CHANGES: [(&str, usize, &str); 5] = [
@@ -90,6 +92,67 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         })?;
         cluster.same_history()
     })
+}
+
+/// Kubernetes begins on etcd, restarts with the addresses of the cell, and notices neither switch of a live move. It compacts
+/// at its default interval, because an idle watch whose replica is killed lists again if its revision is gone, as with etcd.
+pub(super) fn moved(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    if let Store::Etcd(_) = setting.store {
+        tally.leave_out(&[("the live move", "it is a command of Bramah")]);
+        return Ok(());
+    }
+    let mut plane = ControlPlane::prepare(setting)?;
+    let etcd = Cluster::start(&setting.etcd()?, &setting.folder.join("etcd"), 3)?;
+    tally.step("the control plane starts on etcd", || {
+        plane.start(&etcd.urls(), "")?;
+        plane.add_nodes(MOVED_NODES)?;
+        plane.kubectl("create deployment web --image web:1 --replicas 10")
+    })?;
+    let mut pair = tally.step("bramah etcd follow", || Pair::follow(setting, etcd))?;
+    tally.step("it restarts with the addresses of the cell", || {
+        plane.stop();
+        plane.start(&pair.cell.urls(), "")?;
+        plane.kubectl("scale deployment web --replicas 20")?;
+        within(180, || pods_are(&plane, 20, "web:1"))
+    })?;
+    let (stop, listed) = (AtomicBool::new(false), relists(&plane)?);
+    let (moved, marks) = thread::scope(|scope| {
+        let writer = scope.spawn(|| write_marks(&plane.api, &stop));
+        let moved = [("switch", 40), ("switch --back", 10)].into_iter().try_for_each(|(order, count)| {
+            tally.step(&format!("leaders are killed, and `{order}` is made while pods change"), || {
+                pair.kill_leaders()?;
+                plane.kubectl(&format!("scale deployment web --replicas {count}"))?;
+                pair.order(order)?;
+                within(180, || pods_are(&plane, count, "web:1"))
+            })
+        });
+        stop.store(true, Ordering::Relaxed);
+        (moved, writer.join())
+    });
+    let (acknowledged, failed) = moved.and(marks.ok().context("the writer failed"))?;
+    tally.notes.push(format!("of the writes meanwhile, {} succeeded, {failed} failed", acknowledged.len()));
+    tally.step("no program gave up, and no cache listed again", || {
+        plane.all_alive()?;
+        let now = relists(&plane)?;
+        ensure!(now == listed, "caches were filled {now} times instead of {listed}");
+        Ok(())
+    })?;
+    tally.step("an API server on etcd alone finds every write", || {
+        plane.restart_api_server_alone(&pair.etcd.urls(), "")?;
+        let stored = names(&plane, MARKS)?;
+        ensure!(!acknowledged.is_empty() && acknowledged.is_subset(&stored), "some are lost");
+        Ok(())
+    })
+}
+
+/// How often the API server has filled a watch cache.
+fn relists(plane: &ControlPlane) -> Result<u64> {
+    let metrics = http::get_text(&plane.api, "/metrics")?;
+    let samples =
+        metrics.lines().filter(|line| line.starts_with("apiserver_watch_cache_initializations_total"));
+    let total = samples.filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok()).sum();
+    ensure!(total > 0, "the API server does not count that");
+    Ok(total)
 }
 
 /// Returns how many leaders it killed: one right after each command, and more while the pods change.

@@ -68,6 +68,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "kubernetes-storage", run: kubernetes_tests::storage, cost: Cost::Large },
     Suite { name: "kubernetes-integration", run: kubernetes_tests::integration, cost: Cost::Large },
     Suite { name: "kubernetes", run: kubernetes::run, cost: Cost::Large },
+    Suite { name: "kubernetes-move", run: kubernetes::moved, cost: Cost::Large },
     Suite { name: "helm", run: chart::run, cost: Cost::Large },
     Suite { name: "kubernetes-idle", run: kubernetes_idle::run, cost: Cost::Measurement },
     Suite { name: "floods", run: floods::run, cost: Cost::Measurement },

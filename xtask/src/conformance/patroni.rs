@@ -93,15 +93,27 @@ pub(super) fn moved(setting: &Setting, tally: &mut Tally) -> Result<()> {
         servers.start(1)?;
         servers.replicates(0, 1)
     })?;
+    let mut pair = tally.step("bramah etcd follow", || Pair::follow(setting, etcd))?;
+    servers.configure(&pair.cell)?;
+    // Patroni reads the addresses only when it starts.
+    for (server, other, rows) in [(1, 0, 2), (0, 1, 3)] {
+        tally.step("the replica restarts with the addresses of the cell, and becomes the primary", || {
+            servers.processes[server] = None;
+            servers.start(server)?;
+            servers.replicates(other, rows)?;
+            let switchover =
+                format!("switchover --leader server-{other} --candidate server-{server} --force");
+            within(60, || {
+                servers
+                    .control(&switchover)
+                    .and_then(|_| within(10, || http::get(&servers.addresses[2 * server], "/primary")))
+            })
+        })?;
+    }
     let timeline =
         |servers: &Servers| anyhow::Ok(http::get(&servers.addresses[0], "/primary")?["timeline"].take());
-    let (first, mut pair) =
-        (timeline(&servers)?, tally.step("bramah etcd follow", || Pair::follow(setting, etcd))?);
-    tally.step("they reload their settings with the addresses of the cell", || {
-        servers.configure(&pair.cell)?;
-        servers.control("reload shop --force").map(drop)
-    })?;
-    for (order, rows) in [("switch", 2), ("switch --back", 3)] {
+    let first = servers.replicates(0, 4).and_then(|()| timeline(&servers))?;
+    for (order, rows) in [("switch", 5), ("switch --back", 6)] {
         tally.step(order, || within(60, || pair.order(order)))?;
         tally.step("the primary stays for longer than its lease when leaders are killed", || {
             pair.kill_leaders()?;

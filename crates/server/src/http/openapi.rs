@@ -36,23 +36,31 @@ fn document() -> Value {
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
     });
-    widen_integers(&mut document);
+    simplify(&mut document);
     document
 }
 
-/// OpenAPI knows only `int32` and `int64`, and generators take any other integer for the former.
-fn widen_integers(value: &mut Value) {
+/// Generators take every integer without the format `int64` for 32 bits, and cannot tell constants in a `oneOf` apart.
+fn simplify(value: &mut Value) {
     let is_integer = |kind: &Value| {
         kind == "integer" || kind.as_array().is_some_and(|all| all.contains(&"integer".into()))
     };
+    let constants = value
+        .get("oneOf")
+        .and_then(Value::as_array)
+        .and_then(|all| all.iter().map(|one| one.get("const").cloned()).collect::<Option<Vec<_>>>());
     match value {
+        Value::Object(schema) if constants.is_some() => {
+            schema.remove("oneOf");
+            schema.extend([("type".to_owned(), "string".into()), ("enum".to_owned(), constants.into())]);
+        }
         Value::Object(schema) if schema.get("type").is_some_and(is_integer) => {
             let is_narrow =
                 matches!(schema.get("format").and_then(Value::as_str), Some("int32" | "uint16" | "uint8"));
             schema.insert("format".to_owned(), if is_narrow { "int32" } else { "int64" }.into());
         }
-        Value::Object(fields) => fields.values_mut().for_each(widen_integers),
-        Value::Array(items) => items.iter_mut().for_each(widen_integers),
+        Value::Object(fields) => fields.values_mut().for_each(simplify),
+        Value::Array(items) => items.iter_mut().for_each(simplify),
         _ => {}
     }
 }
