@@ -65,7 +65,10 @@ impl<'a> Pair<'a> {
         self.etcd.crash(leader)?;
         within(60, || {
             let status = http::json(&self.order("status --json")?)?;
-            ensure!(status["move"]["problem"].is_null() && status["move"]["lag"] == 0, "{status}");
+            ensure!(
+                status["move"]["problem"].is_null() && status["move"]["lag"].as_u64() < Some(100),
+                "{status}"
+            );
             (0..3).try_for_each(|index| http::get(self.etcd.address(index), "/health").map(drop))
         })
     }

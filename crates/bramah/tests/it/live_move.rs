@@ -11,7 +11,7 @@ use prost::Message;
 use serde_json::Value;
 
 use crate::etcd_commands::await_keyspace;
-use crate::support::{PATIENCE, ProcessCell, assert_fails, look_until, stdout};
+use crate::support::{PATIENCE, ProcessCell, Replica, assert_fails, look_until, stdout};
 
 async fn connect(cell: &ProcessCell) -> Client {
     Client::connect(&Tcp, &cell.layout.addresses()).await.expect("the replica listens")
@@ -118,7 +118,7 @@ fn clients_notice_neither_switch_and_only_one_side_accepts_writes() {
 }
 
 #[test]
-fn a_rehearsal_is_discarded_and_a_lifted_fence_ends_the_standby() {
+fn a_rehearsal_is_discarded_and_a_lifted_fence_stops_the_cell() {
     let (etcd, cell) = following();
     let address = etcd.layout.addresses();
     call(&etcd, methods::ROLE_ADD, pb::Name { name: "late".into() }).unwrap();
@@ -133,9 +133,26 @@ fn a_rehearsal_is_discarded_and_a_lifted_fence_ends_the_standby() {
     assert_fails(&cell.run(&["etcd", "unfence", "--from", &address]), 1, &["--from-user bramah-fence"]);
     cell.json(&[&["etcd", "unfence", "--from", &address], &as_fence[..]].concat());
     put(&etcd, "open", 0).unwrap();
-    assert_eq!(look_until(|| move_of(&cell), |it| it["state"] != "leading")["state"], "standby_ended");
-    assert_fails(&cell.run(&["etcd", "switch", "--back"]), 1, &["the standby has ended"]);
+    assert_eq!(look_until(|| move_of(&cell), |it| it["state"] != "leading")["state"], "unfenced");
+    put(&cell, "second", 0).unwrap_err();
+    assert_fails(&cell.run(&["etcd", "finish"]), 1, &["both sides would accept writes"]);
+    drop(etcd);
+    cell.json(&["etcd", "finish"]);
     put(&cell, "goes on", 0).unwrap();
+}
+
+#[test]
+fn a_copy_of_an_etcd_that_has_lost_its_past_grants_no_lock() {
+    let (mut etcd, cell) = following();
+    etcd.replicas.remove(0).kill();
+    etcd.replicas.push(Replica::spawn(&mut etcd.layout.server(1, &etcd.folder.path().join("empty"))));
+    etcd.wait_for_leader();
+    await_keyspace(&etcd);
+    call(&etcd, methods::LEASE_GRANT, pb::LeaseGrantRequest { id: 7, ttl: 600 }).unwrap();
+    put(&etcd, "lock/7", 7).unwrap();
+    assert_eq!(look_until(|| move_of(&cell), |it| it["differs"] == true)["differs"], true);
+    let refusal = call(&cell, methods::LOCK, pb::LockRequest { name: "lock".into(), lease: 0 }).unwrap_err();
+    assert!(refusal.message.contains("differs from etcd"), "{refusal}");
 }
 
 #[test]

@@ -18,8 +18,8 @@ pub struct Link {
     pub auth_revision: u64,
     /// Why the cell itself has entered this phase, or empty.
     pub why: String,
-    /// By how many revisions the copy or the standby is behind.
-    pub lag: u64,
+    /// The last revision that the leader has seen in etcd.
+    pub reached: i64,
     /// Why the leader makes no progress, or empty.
     pub trouble: String,
     /// The last revision at which both sides were equal, or 0.
@@ -52,6 +52,8 @@ pub enum Phase {
     Restored,
     /// The copy was discarded. Clients that still come here must not find an empty keyspace.
     Discarded,
+    /// The fence was lifted while the cell was in charge, so the cell has stopped.
+    Unfenced,
 }
 
 impl Phase {
@@ -67,7 +69,7 @@ impl Phase {
 
     /// Whether clients cannot use the keyspace at all.
     pub fn is_closed(self) -> bool {
-        matches!(self, Phase::Copying | Phase::Restored | Phase::Discarded)
+        matches!(self, Phase::Copying | Phase::Restored | Phase::Discarded | Phase::Unfenced)
     }
 
     /// The cell leads only after the fence was closed, and etcd only after the cell has stopped (guarantee V-6).
@@ -78,10 +80,10 @@ impl Phase {
             (Following, Preparing)
                 | (Preparing, Switching | Opening)
                 | (Switching, Leading | Opening)
-                | (Leading, Draining | Alone)
-                | (Draining, Leading | Opening | Alone)
+                | (Leading, Draining | Alone | Unfenced)
+                | (Draining, Leading | Opening | Alone | Unfenced)
                 | (Opening, Following)
-                | (Copying | Following | Restored, Discarded)
+                | (Copying | Following | Restored | Unfenced, Discarded)
         )
     }
 }

@@ -37,7 +37,7 @@ pub enum MoveStep {
     /// Copies the times to live of leases, which are absent for those that have ended, and the compaction.
     Align { leases: Vec<(i64, Option<i64>)>, compacted: i64 },
     /// Records what the leader sees.
-    Report { lag: u64, trouble: String },
+    Report { reached: i64, trouble: String },
     /// Records a comparison. An empty `difference` says that both sides were equal.
     Compared { revision: i64, difference: String },
     /// Records the revision of etcd's Auth after the fence was lifted.
@@ -74,24 +74,26 @@ impl Move {
                     Phase::Discarded => state.keyspace.clear(),
                     _ => {}
                 }
-                link = Link { why, ..entered(link, phase) };
+                link = Link { why, reached: revision.unwrap_or(link.reached), ..entered(link, phase) };
             }
-            MoveStep::Copy { after, revisions } if is_copy && after == current => {
+            MoveStep::Copy { after, revisions }
+                if is_copy && after == current && link.difference.is_empty() =>
+            {
                 return state.copy_revisions(revisions, effects);
             }
             MoveStep::Align { leases, compacted } if is_copy => {
                 leases.into_iter().for_each(|(id, ttl)| state.keyspace.copy_lease(id, ttl, state.time_ms));
                 state.keyspace.store.compacted = state.keyspace.store.compacted.max(compacted.min(current));
             }
-            MoveStep::Report { lag, trouble } => (link.lag, link.trouble) = (lag, trouble),
+            MoveStep::Report { reached, trouble } => (link.reached, link.trouble) = (reached, trouble),
             MoveStep::Compared { .. } if !link.difference.is_empty() => {}
             MoveStep::Compared { revision, difference } if difference.is_empty() => link.compared = revision,
             MoveStep::Compared { difference, .. } => link.difference = difference,
             MoveStep::SetAuthRevision(revision) => link.auth_revision = revision,
             MoveStep::End
-                if link.phase.is_writable() || matches!(link.phase, Phase::Restored | Phase::Discarded) =>
+                if link.phase.is_writable() || (link.phase.is_closed() && link.phase != Phase::Copying) =>
             {
-                if link.phase == Phase::Restored {
+                if link.phase.is_closed() {
                     state.keyspace.leases.renew_all(state.time_ms);
                 }
                 state.set_etcd_link(None);
@@ -106,14 +108,7 @@ impl Move {
 }
 
 fn entered(link: Link, phase: Phase) -> Link {
-    Link {
-        phase,
-        turn: link.turn.wrapping_add(1),
-        why: String::new(),
-        lag: 0,
-        trouble: String::new(),
-        ..link
-    }
+    Link { phase, turn: link.turn.wrapping_add(1), why: String::new(), trouble: String::new(), ..link }
 }
 
 impl State {
@@ -152,7 +147,7 @@ impl State {
                     turn,
                     auth_revision: 0,
                     why,
-                    lag: 0,
+                    reached: 0,
                     trouble,
                     compared: 0,
                     difference,
@@ -169,7 +164,11 @@ impl State {
         let is_complete = !self.keyspace.is_importing() && self.keyspace.totals() == totals;
         if let Some(link) = self.etcd_link().filter(|link| link.phase == Phase::Copying && is_complete) {
             let link = entered(Link::clone(link), Phase::Following);
-            self.set_etcd_link(Some(Link { auth_revision: totals.auth_revision, ..link }));
+            self.set_etcd_link(Some(Link {
+                auth_revision: totals.auth_revision,
+                reached: totals.revision,
+                ..link
+            }));
         }
     }
 

@@ -109,6 +109,10 @@ impl Handler {
         let entering = tokio::spawn(self.clone().enter(key.clone(), put(&key, &value, lease)));
         let (mut waiting, created, written) = entering.await.map_err(|_| Status::STOPPED)??;
         let own = Version { key: key.clone(), created, ..Version::default() };
+        if self.etcd.is_at_etcd() {
+            // The key is deleted again if the copy cannot be trusted.
+            self.etcd.prepare_read(false).await?;
+        }
         let mut place = self.place_of(&name, &own).await?;
         let continuing = self.continuing();
         if place.before.is_some() {

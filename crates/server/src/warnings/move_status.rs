@@ -8,7 +8,7 @@ use bramah_wire::v1::EtcdMove;
 pub(crate) const TOPIC: &str = "move";
 
 /// The states that users see.
-pub(crate) const STATES: [&str; 8] = [
+pub(crate) const STATES: [&str; 9] = [
     "copying",
     "following",
     "switching",
@@ -17,11 +17,22 @@ pub(crate) const STATES: [&str; 8] = [
     "standby_ended",
     "restored",
     "discarded",
+    "unfenced",
 ];
 
 pub(crate) fn of(state: &State) -> Option<EtcdMove> {
     let link = state.etcd_link()?;
-    let [copying, following, switching, leading, switching_back, standby_ended, restored, discarded] = STATES;
+    let [
+        copying,
+        following,
+        switching,
+        leading,
+        switching_back,
+        standby_ended,
+        restored,
+        discarded,
+        unfenced,
+    ] = STATES;
     let name = match link.phase {
         Phase::Copying => copying,
         Phase::Following => following,
@@ -31,18 +42,25 @@ pub(crate) fn of(state: &State) -> Option<EtcdMove> {
         Phase::Alone => standby_ended,
         Phase::Restored => restored,
         Phase::Discarded => discarded,
+        Phase::Unfenced => unfenced,
     };
     let problem = match link.phase {
         Phase::Alone => format!("etcd is no standby any more, because {}: the way back is a snapshot", link.why),
         Phase::Restored => "the cell was restored during a move from etcd, and its keyspace is closed: run `bramah etcd finish`, with --discard if etcd is in charge".to_owned(),
+        Phase::Unfenced => "the fence of etcd was lifted, so the keyspace is closed: run `bramah etcd finish --discard`, or stop etcd and run `bramah etcd finish`".to_owned(),
         Phase::Copying | Phase::Discarded => String::new(),
+        _ if link.phase.is_at_etcd() && !link.trouble.is_empty() => {
+            format!("{}. If etcd or its data is lost for good, see docs/etcd-moving.md before you discard the copy", link.trouble)
+        }
         _ if link.trouble.is_empty() => link.difference.clone(),
         _ => link.trouble.clone(),
     };
+    let ahead = state.keyspace().store().revision() - link.reached;
+    let behind = if link.phase.is_at_etcd() { -ahead } else { ahead };
     Some(EtcdMove {
         state: name.to_owned(),
         addresses: link.addresses.clone(),
-        lag: link.lag,
+        lag: if link.phase.is_closed() { 0 } else { behind.max(0).unsigned_abs() },
         compared_revision: link.compared.unsigned_abs(),
         differs: !link.difference.is_empty(),
         problem,

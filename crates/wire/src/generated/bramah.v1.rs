@@ -1586,7 +1586,7 @@ pub struct KeyspaceStatus {
 /// A live move from etcd.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EtcdMove {
-    /// copying, following, switching, leading, switching_back, standby_ended, restored or discarded.
+    /// copying, following, switching, leading, switching_back, standby_ended, restored, discarded or unfenced.
     #[prost(string, tag = "1")]
     pub state: ::prost::alloc::string::String,
     /// The members of etcd.

@@ -7,7 +7,7 @@ use bramah_etcd::methods::{HASH_KV, RANGE};
 use bramah_etcd::moving::Upstream;
 use bramah_etcd::{Status, hash_kv, pb};
 use bramah_machine::internal::moving::MoveStep;
-use bramah_machine::keyspace::{KeyRange, Query, Store};
+use bramah_machine::keyspace::{Error, KeyRange, Query, Store};
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
@@ -117,5 +117,24 @@ async fn has_same_keys(etcd: &Upstream, store: &Store, revision: i64) -> Result<
             Some(last) => rest.start = [&last.key[..], &[0]].concat().into(),
             None => return Ok(is_equal),
         }
+    }
+}
+
+/// Whether etcd has made a revision as the store has. This looks at one key, and only if neither side has compacted it.
+pub(super) async fn has_same_revision(etcd: &Upstream, store: &Store, revision: i64) -> Result<bool, Status> {
+    let first =
+        (revision >= store.compacted()).then(|| store.events_from(revision, |_| false).next()).flatten();
+    let Some(key) = first.filter(|it| it.version.revision == revision).map(|it| it.version.key.clone())
+    else {
+        return Ok(true);
+    };
+    let ours = store
+        .scan(&KeyRange::key(key.clone()), revision)
+        .flatten()
+        .next()
+        .map(|it| pb::KeyValue::from(&**it));
+    match etcd.call(RANGE, &pb::RangeRequest { key, revision, ..Default::default() }).await {
+        Err(status) if status == Error::Compacted.into() => Ok(true),
+        theirs => Ok(theirs?.kvs.first() == ours.as_ref()),
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bramah_cell::internal::Backoff;
 use bramah_etcd::methods::{RANGE, WATCH};
-use bramah_etcd::moving::Upstream;
+use bramah_etcd::moving::{Upstream, fence};
 use bramah_etcd::pb::event::EventType;
 use bramah_etcd::pb::watch_request::RequestUnion;
 use bramah_etcd::{Responses, Status, pb};
@@ -16,6 +16,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 
+use super::comparison::has_same_revision;
 use super::leases::LEASE_PAUSE;
 use super::record::{OVERTAKEN, refusal};
 use crate::etcd::linked::Connections;
@@ -57,6 +58,23 @@ impl Etcd {
     async fn copy(&self, worked: &mut Instant) -> Result<Infallible, Status> {
         self.barrier().await?;
         let etcd = self.connections().await?;
+        let (link, keyspace) = self.linked_keyspace()?;
+        if !link.difference.is_empty() {
+            return Err(refusal(&link.difference));
+        }
+        // A restore of etcd ends the watch, and so always leads here.
+        let ours = keyspace.store().revision();
+        if self.revision_of_etcd(&etcd).await? < ours
+            || !has_same_revision(&etcd.inside, keyspace.store(), ours).await?
+        {
+            let difference = format!("etcd has lost its revision {ours}, so it was restored or replaced");
+            return Err(self
+                .note(MoveStep::Compared { revision: ours, difference })
+                .await
+                .err()
+                .unwrap_or(OVERTAKEN));
+        }
+        drop(keyspace);
         let client = etcd.inside.client().await?;
         let all = Bytes::from_static(&[0]);
         let start_revision = self.revision() + 1;
@@ -128,9 +146,15 @@ impl Etcd {
         loop {
             let ours = self.revision();
             let theirs = self.revision_of_etcd(etcd).await?;
+            let turn = self.link().filter(|link| link.phase == Phase::Following).map(|link| link.turn);
             if theirs < ours {
+                return Err(refusal("etcd has gone back to an earlier revision"));
+            } else if turn.is_some()
+                && fence::exists(&etcd.inside).await?
+                && self.link().map(|it| it.turn) == turn
+            {
                 return Err(refusal(
-                    "etcd has gone back to an earlier revision; run `bramah etcd finish --discard`",
+                    "etcd has a fence; unless another cell is in charge, run `bramah etcd unfence`",
                 ));
             }
             sleep(LEASE_PAUSE).await;
@@ -145,7 +169,7 @@ impl Etcd {
                 return Err(Status::TIMED_OUT);
             }
             if link.phase == Phase::Following {
-                self.report(Some((theirs - reached).max(0).unsigned_abs()), String::new()).await?;
+                self.report((theirs > reached).then_some(theirs), String::new()).await?;
                 let compacted = compaction(&etcd.inside, compacted, reached.min(theirs)).await?;
                 self.copy_leases(&etcd.inside, link.turn, compacted)
                     .await

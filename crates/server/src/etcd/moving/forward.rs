@@ -123,10 +123,18 @@ impl Etcd {
 
     /// After a barrier: waits until the copy has all that etcd has acknowledged.
     pub(in crate::etcd) async fn catch_up_with_etcd(&self) -> Result<(), Status> {
-        let mut passage = Passage::new();
+        let (mut passage, ours) = (Passage::new(), self.revision());
         let Some(response) = self.pass_on_call((RANGE, &Upstream::any_read()), &mut passage).await? else {
             return Ok(());
         };
+        if messages::revision(response.header) < ours
+            || self.link().is_some_and(|link| !link.difference.is_empty())
+        {
+            return Err(Status::of(
+                Code::Unavailable,
+                "etcdserver: the cell's copy differs from etcd; see `bramah etcd status`",
+            ));
+        }
         let copied =
             timeout_at(passage.deadline, self.until_revision(messages::revision(response.header))).await;
         copied.map_err(|_| {

@@ -26,11 +26,18 @@ const MAX_ADDRESS_BYTES: usize = 280;
 const LAG: RangeInclusive<i64> = -20..=1_000;
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
 
+const NOT_AN_ADMINISTRATOR: Status = Status::of(
+    bramah_etcd::Code::PermissionDenied,
+    "etcdserver: a move needs the right to change the ACL of /",
+);
+
 impl Handler {
     /// The caller administers the keyspace.
     pub(in crate::etcd) async fn obey(&self, order: Order) -> Result<pb::Done, Status> {
         let etcd = &self.etcd;
         etcd.barrier().await?;
+        // The replicas act with credentials of their own.
+        self.permit_administering_tree().map_err(|_| NOT_AN_ADMINISTRATOR)?;
         if self.cell().read(State::version) < LAPSE_VERSION {
             return Err(refusal(
                 "a live move needs cell version 6: upgrade all replicas, and remove `hold_version`",
@@ -42,11 +49,7 @@ impl Handler {
             })
         };
         let operation = match order {
-            Order::Follow { addresses } => {
-                // The replicas send their credentials to these addresses.
-                self.permit_administering_tree()?;
-                etcd.begin_move(addresses).await.map(|()| "etcd_follow")
-            }
+            Order::Follow { addresses } => etcd.begin_move(addresses).await.map(|()| "etcd_follow"),
             Order::Switch { force } => etcd.switch(&*link()?, force).await.map(|()| "etcd_switch"),
             Order::SwitchBack => etcd.switch_back(&*link()?).await.map(|()| "etcd_switch_back"),
             Order::Finish { discard } => {
@@ -68,8 +71,8 @@ fn wrong_state(link: &Link) -> Status {
             "the standby has ended, because {}; go back with a snapshot, or run `bramah etcd finish`",
             link.why
         ),
-        Phase::Restored => {
-            "the cell was restored; run `bramah etcd finish`, with --discard if etcd is in charge".to_owned()
+        Phase::Restored | Phase::Unfenced => {
+            "the keyspace is closed; run `bramah etcd finish`, with --discard if etcd is in charge".to_owned()
         }
         Phase::Following => "etcd is in charge; run `bramah etcd switch` first, or give --discard".to_owned(),
         Phase::Leading => "the cell is in charge; run `bramah etcd switch --back` first".to_owned(),
@@ -121,7 +124,7 @@ impl Etcd {
             Phase::Preparing | Phase::Switching | Phase::Leading => return Ok(()),
             _ => return Err(wrong_state(link)),
         }
-        let (etcd, auth) = (self.connections().await?, self.linked_keyspace()?.1.auth().clone());
+        let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
         etcd.fence_password()?;
         if !fence::has_auth(&etcd.outside, &auth, link.auth_revision).await? {
             return Err(refusal(
@@ -179,10 +182,18 @@ impl Etcd {
         };
         match (link.phase, discard) {
             (Phase::Discarded, true) => Ok(()),
-            (Phase::Copying | Phase::Following | Phase::Restored, true) => {
+            (Phase::Copying | Phase::Following | Phase::Restored | Phase::Unfenced, true) => {
                 self.enter(link.turn, Phase::Discarded, "").await
             }
-            (Phase::Leading | Phase::Alone | Phase::Restored | Phase::Discarded, false) => {
+            (Phase::Discarded, false) => self.take_step(link.turn, MoveStep::End).await,
+            (Phase::Leading | Phase::Alone | Phase::Restored | Phase::Unfenced, false) => {
+                let has_fence =
+                    timeout(CATCH_UP_LIMIT, async { fence::exists(&self.connections().await?.inside).await });
+                if has_fence.await == Ok(Ok(false)) {
+                    return Err(refusal(
+                        "etcd runs without a fence, so both sides would accept writes; stop it first",
+                    ));
+                }
                 self.take_step(link.turn, MoveStep::End).await
             }
             _ => Err(wrong_state(link)),

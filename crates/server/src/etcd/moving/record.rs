@@ -36,6 +36,14 @@ impl Etcd {
         self.linked.to(&self.link().ok_or(OVERTAKEN)?.addresses).await
     }
 
+    /// The same, with the password of the fence, which an operator may have added since the files were read.
+    pub(super) async fn fencing_connections(&self) -> Result<Arc<Connections>, Status> {
+        if self.connections().await?.fence_password().is_err() {
+            self.linked.forget(std::time::Duration::ZERO);
+        }
+        self.connections().await
+    }
+
     pub(super) fn revision(&self) -> i64 {
         self.front.cell.read(|state| state.keyspace().store().revision())
     }
@@ -75,12 +83,12 @@ impl Etcd {
         self.take_step(turn, MoveStep::Enter { phase, revision: None, why: why.to_string() }).await
     }
 
-    /// Records the lag and the trouble, if they are news.
-    pub(super) async fn report(&self, lag: Option<u64>, trouble: String) -> Result<(), Status> {
+    /// Records the revision of etcd and the trouble, if they are news.
+    pub(super) async fn report(&self, reached: Option<i64>, trouble: String) -> Result<(), Status> {
         let link = self.link().ok_or(OVERTAKEN)?;
-        match lag.unwrap_or(link.lag) {
-            lag if lag == link.lag && trouble == link.trouble => Ok(()),
-            lag => self.take_step(link.turn, MoveStep::Report { lag, trouble }).await,
+        match reached.unwrap_or(link.reached) {
+            reached if reached == link.reached && trouble == link.trouble => Ok(()),
+            reached => self.take_step(link.turn, MoveStep::Report { reached, trouble }).await,
         }
     }
 

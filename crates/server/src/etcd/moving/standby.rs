@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 
 use bramah_cell::internal::{Backoff, until_state};
-use bramah_etcd::methods::{COMPACT, LEASE_GRANT, LEASE_REVOKE, RANGE, TXN};
+use bramah_etcd::methods::{COMPACT, LEASE_GRANT, LEASE_REVOKE, TXN};
 use bramah_etcd::moving::fence::{self, unless};
 use bramah_etcd::moving::{Failed, Upstream};
 use bramah_etcd::{Status, pb};
 use bramah_machine::internal::moving::{Change, Link, MAX_CHANGES, Phase, condensed};
 use bramah_machine::keyspace::{
-    Branches, Compare, Delete, Error, KeyRange, Keyspace, Put, Step, Store, Target, Txn,
+    Branches, Compare, Delete, Error, KeyRange, Keyspace, Put, Step, Target, Txn,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, timeout};
 
+use super::comparison::has_same_revision;
 use super::copy::{MAX_PAUSE, PATIENCE};
 use super::leases::{self, AT_ONCE, LEASE_PAUSE};
 use super::messages;
@@ -32,6 +33,8 @@ enum Stop {
     Interrupted(Status),
     /// etcd is no standby any more, for this reason.
     Ended(String),
+    /// etcd accepts the writes of others again.
+    Unfenced,
 }
 
 impl From<Status> for Stop {
@@ -59,6 +62,7 @@ impl Etcd {
         loop {
             match (self.replay(&mut worked).await, self.link()) {
                 (Err(Stop::Ended(why)), Some(link)) => drop(self.enter(link.turn, Phase::Alone, why).await),
+                (Err(Stop::Unfenced), Some(link)) => drop(self.enter(link.turn, Phase::Unfenced, "").await),
                 (Err(Stop::Interrupted(status)), _) if worked.elapsed() >= PATIENCE => {
                     self.linked.forget(PATIENCE);
                     let _ = self.report(None, format!("the standby is not being updated: {status}")).await;
@@ -74,7 +78,13 @@ impl Etcd {
         let etcd = self.connections().await?;
         let (revision, leases) = (self.revision_of_etcd(&etcd).await?, leases::ids(&etcd.inside).await?);
         let mut standby = Standby { etcd: &etcd.inside, revision, compacted: -1, leases };
-        standby.check_last_revision(self.linked_keyspace()?.1.store()).await?;
+        standby.check_fence().await?;
+        // etcd may have made a revision while no leader renewed its leases.
+        let store = self.linked_keyspace()?.1.store().clone();
+        if revision > store.revision() || !has_same_revision(&etcd.inside, &store, revision).await? {
+            return Err(differs(revision));
+        }
+        drop(store);
         let mut tidy_at = Instant::now();
         loop {
             let (link, keyspace) = self.linked_keyspace()?;
@@ -82,14 +92,15 @@ impl Etcd {
                 return Err(Stop::Ended(link.difference.clone()));
             }
             let newest = keyspace.store().revision();
-            for _ in 0..(newest - standby.revision).min(PER_VIEW) {
+            let last = newest.min(standby.revision + PER_VIEW);
+            while standby.revision < last && (link.phase == Phase::Draining || Instant::now() < tidy_at) {
                 self.replay_next(&mut standby, &keyspace).await?;
             }
             if link.phase == Phase::Draining && standby.revision == newest {
                 self.hand_back(&mut standby, &link, &keyspace).await?;
             } else if link.phase == Phase::Leading && Instant::now() >= tidy_at {
                 standby.tidy(&keyspace).await?;
-                self.report(Some((newest - standby.revision).unsigned_abs()), String::new()).await?;
+                self.report(Some(standby.revision), String::new()).await?;
                 tidy_at = Instant::now() + LEASE_PAUSE;
             }
             drop(keyspace);
@@ -158,27 +169,8 @@ impl Etcd {
 }
 
 impl Standby<'_> {
-    /// etcd may have made a revision while no leader renewed its leases.
-    async fn check_last_revision(&self, store: &Store) -> Result<(), Stop> {
-        let revision = self.revision;
-        if revision > store.revision() {
-            return Err(differs(revision));
-        }
-        let last =
-            (revision >= store.compacted()).then(|| store.events_from(revision, |_| false).next()).flatten();
-        let Some(ours) = last.map(|event| event.version).filter(|it| it.revision == revision) else {
-            return Ok(());
-        };
-        let theirs = self
-            .etcd
-            .call(RANGE, &pb::RangeRequest { key: ours.key.clone(), revision, ..Default::default() })
-            .await?;
-        let expected = store
-            .scan(&KeyRange::key(ours.key.clone()), revision)
-            .flatten()
-            .next()
-            .map(|it| pb::KeyValue::from(&**it));
-        if theirs.kvs.first() == expected.as_ref() { Ok(()) } else { Err(differs(revision)) }
+    async fn check_fence(&self) -> Result<(), Stop> {
+        if fence::exists(self.etcd).await? { Ok(()) } else { Err(Stop::Unfenced) }
     }
 
     async fn write(&mut self, guard: Compare, changes: Vec<Change>, keyspace: &Keyspace) -> Result<(), Stop> {
@@ -202,8 +194,7 @@ impl Standby<'_> {
                 Change::Revoke(id) => revoked = self.leases.take(&id).or(Some(id)),
             }
         }
-        let request =
-            messages::txn(&Txn(vec![Branches { compares: vec![guard], then, otherwise: Vec::new() }]), 0);
+        let request = messages::txn(&guarded(guard, then), 0);
         // etcd drops what its dead leader had, and says so only after seconds.
         let result = match revoked {
             Some(id) => self
@@ -219,7 +210,7 @@ impl Standby<'_> {
         match result.map(|(is_done, header)| (is_done, messages::revision(header))) {
             Ok((true, revision)) if revision == self.revision => Ok(()),
             Ok((false, revision)) if revision >= self.revision => Err(OVERTAKEN.into()),
-            Ok(_) => Err(differs(self.revision)),
+            Ok(_) => self.check_fence().await.and(Err(differs(self.revision))),
             Err(Failed::Refused(status))
                 if ![Error::LeaseNotFound, Error::TooManyRequests].map(Status::from).contains(&status) =>
             {
@@ -232,11 +223,7 @@ impl Standby<'_> {
     /// Repeats what makes no revision: compactions, and leases without keys.
     async fn tidy(&mut self, keyspace: &Keyspace) -> Result<(), Stop> {
         let (etcd, store) = (self.etcd, keyspace.store());
-        if !fence::exists(etcd).await? {
-            return Err(Stop::Ended(
-                "the fence of etcd was lifted, so both sides may accept writes".to_owned(),
-            ));
-        }
+        self.check_fence().await?;
         if store.compacted() > self.compacted.max(0) && store.compacted() <= self.revision {
             let request = pb::CompactionRequest { revision: store.compacted(), physical: false };
             unless(Error::Compacted, etcd.call(COMPACT, &request).await)?;
@@ -263,6 +250,18 @@ impl Standby<'_> {
             _ => Ok(()),
         }
     }
+}
+
+/// etcd limits the operations of a transaction and of one within it together, so many of them are nested in groups.
+fn guarded(guard: Compare, then: Vec<Step>) -> Txn {
+    let outer = |then| Branches { compares: vec![guard], then, otherwise: Vec::new() };
+    if then.len() <= MAX_CHANGES {
+        return Txn(vec![outer(then)]);
+    }
+    let groups =
+        then.chunks(MAX_CHANGES / 2).map(|group| Branches { then: group.to_vec(), ..Branches::default() });
+    let nested = (1..=groups.len() as u32).map(Step::Nested).collect();
+    Txn([outer(nested)].into_iter().chain(groups).collect())
 }
 
 async fn grant(etcd: &Upstream, id: i64, ttl: i64) -> Result<(), Status> {

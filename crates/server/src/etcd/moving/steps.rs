@@ -27,8 +27,10 @@ const UNFENCED: &str =
 /// Runs for as long as it is polled.
 pub(crate) async fn carry_out_move(etcd: Arc<Etcd>) {
     let cell = &etcd.front.cell;
-    let is_stale =
-        |link: &Arc<Link>| link.phase.is_closed() || (link.phase.is_at_etcd() && !link.trouble.is_empty());
+    let is_stale = |link: &Arc<Link>| {
+        link.phase.is_closed()
+            || (link.phase.is_at_etcd() && !(link.trouble.is_empty() && link.difference.is_empty()))
+    };
     let watch_copy = async {
         loop {
             let is_stale = etcd.link().as_ref().is_some_and(is_stale);
@@ -116,7 +118,7 @@ impl Etcd {
                     Phase::Preparing | Phase::Switching => {
                         self.enter(link.turn, Phase::Opening, status).await
                     }
-                    _ => self.report(None, format!("the switch back cannot go on: {status}")).await,
+                    _ => self.report(None, format!("the fence cannot be lifted: {status}")).await,
                 };
             }
             backoff.wait().await;
@@ -125,7 +127,7 @@ impl Etcd {
 
     /// Does all that calls need not wait for.
     async fn prepare(&self, turn: u64) -> Result<(), Status> {
-        let (etcd, auth) = (self.connections().await?, self.linked_keyspace()?.1.auth().clone());
+        let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
         self.confirm_turn(turn).await?;
         fence::prepare(&etcd.inside, &auth, etcd.fence_password()?).await?;
         // None may be about to expire. An id may also have been granted again, with another time to live.
@@ -138,7 +140,7 @@ impl Etcd {
     }
 
     async fn take_over(&self, turn: u64) -> Result<(), Status> {
-        let (etcd, auth) = (self.connections().await?, self.linked_keyspace()?.1.auth().clone());
+        let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
         self.confirm_turn(turn).await?;
         fence::close(&etcd.inside, &auth, etcd.fence_password()?).await?;
         let (is_closed, revision) =
