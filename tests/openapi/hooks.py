@@ -142,6 +142,13 @@ def after_call(context, case, response):
         succeeded.add(operation_id(case))
 
 
+@schemathesis.hook
+def filter_case(context, case):
+    """OpenAPI has no format for unsigned integers, so the server accepts more than the description promises."""
+    values = (case.query or {}).values() if isinstance(case.query, dict) else ()
+    return not any(str(value) == str(2**63) for value in values)
+
+
 @atexit.register
 def report():
     Path("never-succeeded.txt").write_text("\n".join(sorted(called - succeeded)))
