@@ -128,14 +128,15 @@ impl Etcd {
     /// Does all that calls need not wait for.
     async fn prepare(&self, turn: u64) -> Result<(), Status> {
         let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
-        self.confirm_turn(turn).await?;
-        fence::prepare(&etcd.inside, &auth, etcd.fence_password()?).await?;
         // None may be about to expire. An id may also have been granted again, with another time to live.
         let renewed = leases::renew(&etcd.inside, &Vec::from_iter(leases::ids(&etcd.inside).await?)).await?;
         let ours = self.linked_keyspace()?.1.leases().clone();
         let changed =
             renewed.into_iter().filter(|(id, ttl)| *ttl > 0 && ours.get(*id).is_none_or(|it| it.ttl != *ttl));
         self.align(turn, &Vec::from_iter(changed.map(|(id, ttl)| (id, Some(ttl))))).await?;
+        // Last, because a change of Auth makes etcd put off the revocation of an expired lease.
+        self.confirm_turn(turn).await?;
+        fence::prepare(&etcd.inside, &auth, etcd.fence_password()?).await?;
         self.enter(turn, Phase::Switching, "").await
     }
 
