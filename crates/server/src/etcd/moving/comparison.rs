@@ -17,14 +17,11 @@ use crate::etcd::linked::Connections;
 use crate::etcd::service::Etcd;
 use crate::etcd::translate::shown;
 use crate::etcd::writer::CALL_LIMIT;
+use crate::front::LOOK_EVERY;
 
 /// etcd reads its whole database for a hash.
 const COMPARE_EVERY: Duration = Duration::from_secs(300);
 const HASHING_LIMIT: Duration = Duration::from_secs(120);
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
-
-/// A replica compares at most one read in this time.
-const SAMPLE_PAUSE: Duration = Duration::from_millis(100);
 
 /// How many keys a page or a sampled read has at most.
 const PAGE_KEYS: usize = 256;
@@ -34,7 +31,7 @@ impl Etcd {
     pub(super) async fn compare_regularly(&self) {
         loop {
             let compared = async { self.compare(&*self.connections().await?).await };
-            sleep(if compared.await.is_ok() { COMPARE_EVERY } else { RETRY_PAUSE }).await;
+            sleep(if compared.await.is_ok() { COMPARE_EVERY } else { CALL_LIMIT }).await;
         }
     }
 
@@ -75,7 +72,7 @@ impl Etcd {
                     format!("etcd and the cell answer a read at revision {revision} differently");
                 let _ = etcd.note(MoveStep::Compared { revision, difference }).await;
             }
-            sleep(SAMPLE_PAUSE).await;
+            sleep(LOOK_EVERY).await;
             drop(turn);
         });
     }

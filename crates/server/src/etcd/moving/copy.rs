@@ -18,9 +18,10 @@ use tokio::time::{Instant, sleep};
 
 use super::comparison::has_same_revision;
 use super::leases::LEASE_PAUSE;
-use super::record::{OVERTAKEN, refusal};
+use super::record::{OVERTAKEN, PATIENCE, refusal};
 use crate::etcd::linked::Connections;
 use crate::etcd::service::Etcd;
+use crate::front::LOOK_EVERY;
 
 /// Revisions share a log entry up to this size.
 const ENTRY_BYTES: u64 = 512 << 10;
@@ -32,17 +33,13 @@ const WAITING_BYTES: u64 = 16 << 20;
 /// A watch that is behind and brings nothing for this long is at a member that has lost its cluster.
 const SILENCE_LIMIT: Duration = Duration::from_secs(3);
 
-/// A member of etcd may fail and another one take over without a warning.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
-pub(super) const MAX_PAUSE: Duration = Duration::from_millis(500);
-
 /// The number of a revision, its changes, and its share of the memory.
 type Revision = (i64, Vec<Change>, OwnedSemaphorePermit);
 
 impl Etcd {
     /// Runs for as long as it is polled.
     pub(super) async fn keep_copy(&self) {
-        let (mut backoff, mut worked) = (Backoff::up_to(MAX_PAUSE), Instant::now());
+        let (mut backoff, mut worked) = (Backoff::up_to(LOOK_EVERY), Instant::now());
         loop {
             let Err(status) = self.copy(&mut worked).await;
             if worked.elapsed() >= PATIENCE {
@@ -106,10 +103,10 @@ impl Etcd {
                 Some(revision) => revision,
                 None => waiting.recv().await.ok_or(Status::STOPPED)?,
             };
-            let (store, after) = (self.linked_keyspace()?.1.store().clone(), number - 1);
-            let count = changes.len();
+            let (after, count) = (number - 1, changes.len());
             let first = match count > MAX_CHANGES {
                 true => {
+                    let store = self.linked_keyspace()?.1.store().clone();
                     self.long(move || {
                         condensed(&store, after, changes, |it| store.keys_of_lease(it).count() == count)
                     })

@@ -3,8 +3,6 @@
 //! etcd's fence refuses the keys of a replica that has missed a switch. It does not cover leases in all versions of etcd, so the answer
 //! to such a call counts only if the cell confirms afterwards that no switch has begun.
 
-use std::time::Duration;
-
 use bramah_cell::internal::Backoff;
 use bramah_etcd::methods::{COMPACT, LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, RANGE, TXN, Typed};
 use bramah_etcd::moving::{Failed, Upstream};
@@ -16,18 +14,11 @@ use prost::Message;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::messages;
+use super::record::PATIENCE;
 use crate::etcd::audit::Audited;
 use crate::etcd::service::{Etcd, Handler};
 use crate::etcd::writer::CALL_LIMIT;
-
-/// How long the answer to a write waits for the copy, so that a later watch at this replica begins after it.
-const COPY_LIMIT: Duration = Duration::from_secs(1);
-
-/// The longest pause before a call that etcd has not done is tried again.
-const MAX_PAUSE: Duration = Duration::from_millis(200);
-
-/// The credentials are read again after failures, but not more often than this.
-const REREAD_AFTER: Duration = Duration::from_secs(5);
+use crate::front::LOOK_EVERY;
 
 const LONG_BYTES: u64 = 256 << 10;
 
@@ -68,7 +59,7 @@ impl Etcd {
         call: (Typed<Q, R>, &Q),
         passage: &mut Passage,
     ) -> Result<Option<R>, Status> {
-        let mut backoff = Backoff::up_to(MAX_PAUSE);
+        let mut backoff = Backoff::up_to(LOOK_EVERY);
         while let Some(link) = self.link().filter(|link| link.phase.is_at_etcd()) {
             let why = match self.try_at_etcd(&link, call, passage).await {
                 Ok(response) => return Ok(Some(response)),
@@ -84,7 +75,7 @@ impl Etcd {
                 () = sleep(backoff.fail()) => {}
             }
             if Instant::now() >= passage.deadline {
-                self.linked.forget(REREAD_AFTER);
+                self.linked.forget(PATIENCE);
                 return Err(if passage.is_repeated { Status::TIMED_OUT } else { unavailable(why) });
             }
         }
@@ -225,10 +216,11 @@ impl Handler {
                     if let Some(audited) = Audited::of(&etcd.front.observer, &self.caller, operation) {
                         audited.report(&etcd.front.observer, &applied);
                     }
+                    // A later watch at this replica should begin after the write.
                     if link.trouble.is_empty()
                         && matches!(applied.reply, Reply::Put(_) | Reply::Deleted(..) | Reply::Txn(..))
                     {
-                        let _ = timeout(COPY_LIMIT, etcd.until_revision(applied.revision)).await;
+                        let _ = timeout(PATIENCE, etcd.until_revision(applied.revision)).await;
                     }
                     return Ok(applied);
                 }

@@ -10,6 +10,7 @@ use bramah_machine::internal::moving::{MoveStep, UNKNOWN_TTL};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::record::PATIENCE;
 use crate::etcd::service::Etcd;
 
 /// A quarter of the shortest time to live.
@@ -18,9 +19,6 @@ pub(super) const LEASE_PAUSE: Duration = Duration::from_millis(500);
 /// How many calls about leases are under way at once, and how many leases share a log entry or a burst of keep-alives.
 pub(super) const AT_ONCE: usize = 64;
 const CHUNK: usize = 1_000;
-
-/// etcd answers the keep-alive of an expired lease only when it has revoked that.
-const RENEWAL_LIMIT: Duration = Duration::from_secs(2);
 
 pub(super) async fn ids(etcd: &Upstream) -> Result<BTreeSet<i64>, Status> {
     Ok(etcd.call(LEASE_LEASES, &pb::Empty {}).await?.leases.into_iter().map(|lease| lease.id).collect())
@@ -38,7 +36,8 @@ pub(super) async fn renew(etcd: &Upstream, ids: &[i64]) -> Result<Vec<(i64, i64)
             }
             Ok(())
         };
-        let result = timeout(RENEWAL_LIMIT, burst).await.unwrap_or(Err(Status::TIMED_OUT));
+        // etcd answers the keep-alive of an expired lease only when it has revoked that.
+        let result = timeout(PATIENCE, burst).await.unwrap_or(Err(Status::TIMED_OUT));
         result.map_err(|status| etcd.failed(&client, status))?;
     }
     Ok(renewed)

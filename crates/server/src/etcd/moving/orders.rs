@@ -16,15 +16,16 @@ use tokio::time::timeout;
 use super::record::refusal;
 use crate::etcd::audit::report_order;
 use crate::etcd::service::{Etcd, Handler};
+use crate::etcd::writer::CALL_LIMIT;
+use crate::front::LOOK_EVERY;
 
 /// More members than any etcd has, and a host name with a scheme and a port.
 const MAX_ADDRESSES: usize = 32;
 const MAX_ADDRESS_BYTES: usize = 280;
 
-/// The copy or the standby must get this close before a switch, within this time, because calls wait for the rest.
+/// The copy or the standby must get this close before a switch, because calls wait for the rest.
 /// The copy takes many revisions at once, and the standby one.
 const LAG: RangeInclusive<i64> = -20..=1_000;
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
 
 const NOT_AN_ADMINISTRATOR: Status = Status::of(
     bramah_etcd::Code::PermissionDenied,
@@ -163,11 +164,11 @@ impl Etcd {
         self.compare(&etcd).await?;
         let close = async {
             while !LAG.contains(&(self.revision_of_etcd(&etcd).await? - self.revision())) {
-                tokio::time::sleep(crate::front::LOOK_EVERY).await;
+                tokio::time::sleep(LOOK_EVERY).await;
             }
             Ok(())
         };
-        timeout(CATCH_UP_LIMIT, close)
+        timeout(CALL_LIMIT, close)
             .await
             .unwrap_or_else(|_| Err(refusal("the other side is too far behind; try again with fewer writes")))
     }
@@ -188,7 +189,7 @@ impl Etcd {
             (Phase::Discarded, false) => self.take_step(link.turn, MoveStep::End).await,
             (Phase::Leading | Phase::Alone | Phase::Restored | Phase::Unfenced, false) => {
                 let has_fence =
-                    timeout(CATCH_UP_LIMIT, async { fence::exists(&self.connections().await?.inside).await });
+                    timeout(CALL_LIMIT, async { fence::exists(&self.connections().await?.inside).await });
                 if has_fence.await == Ok(Ok(false)) {
                     return Err(refusal(
                         "etcd runs without a fence, so both sides would accept writes; stop it first",

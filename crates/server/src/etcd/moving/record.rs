@@ -1,6 +1,7 @@
 //! Reads and changes the replicated record of the move.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bramah_cell::internal::{propose_tagged, until_state};
 use bramah_etcd::{Code, Status};
@@ -12,6 +13,9 @@ use crate::etcd::failures;
 use crate::etcd::linked::Connections;
 use crate::etcd::service::Etcd;
 use crate::etcd::writer::CALL_LIMIT;
+
+/// Within this time, etcd replaces a member that has failed. Whatever takes longer is tried anew, or reported.
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
 pub(super) const OVERTAKEN: Status = Status::of(Code::Aborted, "the move has gone on meanwhile");
 
@@ -39,7 +43,7 @@ impl Etcd {
     /// The same, with the password of the fence, which an operator may have added since the files were read.
     pub(super) async fn fencing_connections(&self) -> Result<Arc<Connections>, Status> {
         if self.connections().await?.fence_password().is_err() {
-            self.linked.forget(std::time::Duration::ZERO);
+            self.linked.forget(Duration::ZERO);
         }
         self.connections().await
     }

@@ -16,11 +16,11 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, timeout};
 
 use super::comparison::has_same_revision;
-use super::copy::{MAX_PAUSE, PATIENCE};
 use super::leases::{self, AT_ONCE, LEASE_PAUSE};
 use super::messages;
-use super::record::OVERTAKEN;
+use super::record::{OVERTAKEN, PATIENCE};
 use crate::etcd::service::Etcd;
+use crate::front::LOOK_EVERY;
 
 /// How many revisions are taken from one view of the keyspace, which keeps memory.
 const PER_VIEW: i64 = 64;
@@ -58,7 +58,7 @@ struct Standby<'a> {
 impl Etcd {
     /// Runs for as long as it is polled.
     pub(super) async fn keep_standby(&self) {
-        let (mut backoff, mut worked) = (Backoff::up_to(MAX_PAUSE), Instant::now());
+        let (mut backoff, mut worked) = (Backoff::up_to(LOOK_EVERY), Instant::now());
         loop {
             match (self.replay(&mut worked).await, self.link()) {
                 (Err(Stop::Ended(why)), Some(link)) => drop(self.enter(link.turn, Phase::Alone, why).await),

@@ -11,9 +11,8 @@ use bramah_machine::State;
 use bramah_machine::internal::moving::{Link, MoveStep, Phase};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::copy::{MAX_PAUSE, PATIENCE};
 use super::leases;
-use super::record::refusal;
+use super::record::{PATIENCE, refusal};
 use crate::etcd::service::Etcd;
 use crate::etcd::writer::CALL_LIMIT;
 use crate::front::LOOK_EVERY;
@@ -101,7 +100,7 @@ impl Etcd {
 
     /// Never returns.
     async fn complete_phase(&self, link: &Link) {
-        let (began, mut backoff) = (Instant::now(), Backoff::up_to(MAX_PAUSE));
+        let (began, mut backoff) = (Instant::now(), Backoff::up_to(LOOK_EVERY));
         loop {
             let result = match link.phase {
                 Phase::Preparing => self.prepare(link.turn).await,
