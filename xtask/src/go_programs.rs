@@ -1,4 +1,4 @@
-//! Builds etcd, Kubernetes and kwok from their Go modules, into a cache that outlives the clone.
+//! Builds etcd, Kubernetes and other programs from their Go modules, into a cache that outlives the clone.
 
 use std::env;
 use std::fs;
@@ -29,15 +29,33 @@ struct Release {
     replacements: fn(&Path) -> Result<String>,
 }
 
+const ETCD_SERVER: &str = "go.etcd.io/etcd/server/v3";
+
 const ETCD: Release = Release {
     name: "etcd",
     version: "v3.7.4",
     programs: &[
-        ("etcd", "go.etcd.io/etcd/server/v3"),
+        ("etcd", ETCD_SERVER),
         ("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
         ("etcdutl", "go.etcd.io/etcd/etcdutl/v3"),
     ],
     replacements: |_| Ok(String::new()),
+};
+
+/// The older releases of etcd that are Go modules, which 3.4 is not.
+const OLDER_ETCDS: [Release; 2] = [
+    Release { name: "etcd-3.5", version: "v3.5.36", programs: &[("etcd-3.5", ETCD_SERVER)], ..ETCD },
+    Release { name: "etcd-3.6", version: "v3.6.17", programs: &[("etcd-3.6", ETCD_SERVER)], ..ETCD },
+];
+
+const KINE: Release =
+    Release { name: "kine", version: "v0.17.6", programs: &[("kine", "github.com/k3s-io/kine")], ..ETCD };
+
+const VITESS: Release = Release {
+    name: "vitess",
+    version: "v0.24.4",
+    programs: &[("vtctldclient", "vitess.io/vitess/go/cmd/vtctldclient")],
+    ..ETCD
 };
 
 const KWOK: Release = Release {
@@ -75,6 +93,22 @@ pub(crate) fn kubernetes(root: &Path) -> Result<PathBuf> {
         Some((name, _)) => bail!("BRAMAH_KUBERNETES is {}, which has no {name}", folder.display()),
         None => Ok(folder),
     }
+}
+
+/// The folder with `etcd-3.5` and `etcd-3.6`.
+pub(crate) fn older_etcds(root: &Path) -> Result<PathBuf> {
+    let [first, second] = &OLDER_ETCDS;
+    first.install(root).and_then(|_| second.install(root))
+}
+
+/// The folder with `kine`.
+pub(crate) fn kine(root: &Path) -> Result<PathBuf> {
+    KINE.install(root)
+}
+
+/// A module of ours in which the packages of Vitess can be tested.
+pub(crate) fn vitess_module(root: &Path) -> Result<PathBuf> {
+    VITESS.module(&cache(root)?)
 }
 
 /// The folder with `kwok`.

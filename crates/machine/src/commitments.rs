@@ -12,13 +12,15 @@ use crate::mirror::Holder;
 use crate::mirror_table::Mirror;
 use crate::{CellMap, MAX_CONTENTS_BYTES, Path, Quota, SetContents, State};
 
-/// What a cell has left to other cells, as mounts or mirrors, which cells hold its data, and the tokens that it has revoked.
+/// What a cell has left to other cells, as mounts or mirrors, which cells hold its data, the tokens that it has revoked, and the
+/// longest lease of a lock.
 #[derive(Debug)]
 pub struct Commitments {
     map: Arc<CellMap>,
     mirrors: Vec<Mirror>,
     holders: Vec<(String, Holder)>,
     revoked_tokens: Option<Bytes>,
+    lock_ttl: i64,
 }
 
 fn revoked_tokens() -> Path {
@@ -35,6 +37,7 @@ impl State {
             mirrors: self.mirrors().cloned().collect(),
             holders: self.holders().collect(),
             revoked_tokens,
+            lock_ttl: self.keyspace.longest_lock_ttl(self.longest_lock_ttl()),
         }
     }
 
@@ -43,6 +46,7 @@ impl State {
         self.close_later_mounts(&later.map);
         self.pause_later_mirrors(&later.mirrors);
         self.keep_later_holders(&later.holders);
+        self.note_lock_ttl(later.lock_ttl);
         later.revoked_tokens.iter().for_each(|list| self.revoke_again(list));
     }
 

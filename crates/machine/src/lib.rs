@@ -39,6 +39,7 @@ mod declarations;
 mod cell_map;
 mod timeline;
 mod claims;
+mod forgotten_leases;
 pub mod keyspace;
 mod history;
 mod state;

@@ -155,10 +155,12 @@ pub enum Bug {
     HistoryNotReported,
     /// A replica neither tells its revision, nor reports a gap to a watch that is ahead of it.
     RollbackUnnoticed,
+    /// A cell takes over from etcd without closing the fence.
+    SwitchUnfenced,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 74] = [
+pub const ALL: [(Bug, &str); 75] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
@@ -233,6 +235,7 @@ pub const ALL: [(Bug, &str); 74] = [
     (Bug::CellNameIgnored, "cell-name-ignored"),
     (Bug::HistoryNotReported, "history-not-reported"),
     (Bug::RollbackUnnoticed, "rollback-unnoticed"),
+    (Bug::SwitchUnfenced, "switch-unfenced"),
 ];
 
 #[cfg(feature = "planted")]

@@ -3,6 +3,7 @@
 pub(crate) mod bookkeeping;
 pub(crate) mod counts;
 mod standby;
+mod lease_waits;
 mod restarts;
 mod handles;
 mod moving;
@@ -75,6 +76,8 @@ pub struct State {
     pub(crate) has_fence: bool,
     /// Derived from its file in the tree.
     pub(crate) etcd_link: Option<Arc<crate::keyspace::link::Link>>,
+    /// Derived from its file in the tree.
+    pub(crate) forgotten_leases: Arc<crate::forgotten_leases::ForgottenLeases>,
     /// Derived from their files in the tree.
     pub(crate) mirrors: Mirrors,
     /// Derived from the records of holders in the tree.
@@ -115,6 +118,7 @@ impl State {
             cell_map: Arc::default(),
             has_fence: false,
             etcd_link: None,
+            forgotten_leases: Arc::default(),
             claims: Arc::default(),
             mirrors: Mirrors::default(),
             work_left: WORK_PER_ENTRY,
@@ -295,6 +299,7 @@ impl State {
     pub(crate) fn load_internal_files(&mut self) -> Result<(), String> {
         self.load_fence();
         self.load_claims();
+        self.load_forgotten_leases()?;
         self.load_etcd_link()?;
         self.load_cell_map()?;
         self.load_mirrors()

@@ -43,6 +43,8 @@ pub struct Progress {
     pub revision: u64,
     /// The revision of the keyspace.
     pub key_revision: u64,
+    /// The longest time to live that a lock of etcd has had, in seconds.
+    pub lock_ttl: i64,
 }
 
 /// The timelines that led to a state.

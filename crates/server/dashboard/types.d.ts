@@ -13,6 +13,7 @@ export interface Status {
   replicas: Replica[];
   backups?: { age_ms: number | null; archive_lag_ms: number | null } | null;
   keyspace?: { keys: number; bytes: number; quota_bytes: number } | null;
+  etcd_move?: { state: string; lag: number; compared_revision: number; differs: boolean } | null;
 }
 
 export interface Problem {

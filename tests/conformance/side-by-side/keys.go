@@ -91,6 +91,10 @@ func (p *pair) rangeRequest() *pb.RangeRequest {
 
 // enum returns one of the values below n, and seldom one that does not exist.
 func (p *pair) enum(n int32) int32 {
+	// etcd 3.5 crashes on an unknown sort target.
+	if withOlder {
+		return p.random.Int32N(n)
+	}
 	if p.oneIn(100) {
 		return n
 	}

@@ -20,7 +20,10 @@ func main() {
 	calls := flag.Int("calls", 10000, "how many calls to send")
 	auth := flag.Bool("auth", true, "spend the last quarter on users and roles")
 	flag.BoolVar(&viaGateway, "gateway", true, "send some calls as JSON")
+	flag.BoolVar(&withOlder, "etcd-3.5", false, "etcd has this version")
 	flag.Parse()
+	// Its gateway spells JSON differently.
+	viaGateway = viaGateway && !withOlder
 	log.SetFlags(0)
 	if *etcd == "" || *bramah == "" {
 		log.Fatal("-etcd and -bramah are needed")
@@ -56,7 +59,7 @@ func (p *pair) step() {
 		p.hashKV()
 	case n < 110:
 		p.lease()
-	case n < 150:
+	case n < 150 && !withOlder:
 		p.rangeStream()
 	case n < 450:
 		p.call("KV/Range", p.rangeRequest())

@@ -23,6 +23,10 @@ func normal(request, response proto.Message) proto.Message {
 	switch response := response.(type) {
 	case *pb.RangeResponse:
 		normalRange(request.(*pb.RangeRequest), response)
+	case *pb.HashKVResponse:
+		if withOlder {
+			response.HashRevision = 0
+		}
 	case *pb.TxnResponse:
 		normalTxn(request.(*pb.TxnRequest), response)
 	case *pb.LeaseGrantResponse:
@@ -69,7 +73,7 @@ func normalTxn(request *pb.TxnRequest, response *pb.TxnResponse) {
 
 // normalRange also sorts keys that are equal in what was sorted by, because etcd's sort is not stable.
 func normalRange(request *pb.RangeRequest, response *pb.RangeResponse) {
-	if request.KeysOnly {
+	if request.KeysOnly && !withOlder {
 		// etcd 3.7 loses the lease here, which Bramah returns on purpose.
 		for _, kv := range response.Kvs {
 			kv.Lease = 0

@@ -18,7 +18,7 @@ const (
 	longest  = 1500
 )
 
-var viaGateway bool
+var viaGateway, withOlder bool
 
 type count struct{ all, different int }
 
@@ -114,7 +114,7 @@ func (p *pair) compare(kind string, request proto.Message, answers [2]answer) bo
 		}
 	}
 	same := answers[0].refusal == answers[1].refusal && proto.Equal(answers[0].message, answers[1].message)
-	same = same || refusesStrangerFirst(request, answers)
+	same = same || refusesStrangerFirst(request, answers) || (withOlder && hasChangedSince(kind, request, answers))
 	tally := p.counts[kind]
 	tally.all++
 	if !same {
@@ -130,6 +130,21 @@ func refusesStrangerFirst(request proto.Message, answers [2]answer) bool {
 	isStranger := strings.HasSuffix(answers[1].refusal, "invalid auth token") ||
 		strings.HasSuffix(answers[1].refusal, "user name is empty")
 	return isStranger && changesKeys(request) && strings.Contains(answers[0].refusal, "InvalidArgument")
+}
+
+// hasChangedSince returns whether etcd 3.5 answers in a way that later versions do not.
+func hasChangedSince(kind string, request proto.Message, answers [2]answer) bool {
+	switch request := request.(type) {
+	case *pb.AuthStatusRequest:
+		// Only root may ask.
+		return answers[0].message == nil
+	case *pb.AuthRoleGetRequest:
+		return request.Role == root
+	case *pb.TxnRequest, *pb.HashKVRequest:
+		// It looks for faults in another order, and has other codes for them.
+		return answers[0].message == nil && answers[1].message == nil
+	}
+	return kind == "KV/RangeStream"
 }
 
 func (p *pair) print(kind string, request proto.Message, answers [2]answer) {

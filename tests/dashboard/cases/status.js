@@ -34,3 +34,13 @@ test("plain text is not called well, a warning gets a short headline, and a repl
   await page.locator(".verdict").getByRole("link", { name: "Replica 1" }).click();
   await sees(page, "main", /No such file or directory\..*The client port accepts plain text.*entries applied/);
 });
+
+test("the overview shows the state, the lag and the comparison of a move from etcd", async (t) => {
+  const moving = { state: "switching_back", lag: 12, compared_revision: 4000, differs: false };
+  const status = { ...await cell.call("GET", "status"), etcd_move: moving };
+  const page = await open(t, "");
+  await page.route(/v1.status/, (route) => route.fulfill({ json: status }));
+  await sees(page, "main", /switching back move from etcd 12 revisions lag equal at 4,000 compared with etcd/);
+  moving.differs = true;
+  await sees(page, "main", "different compared with etcd");
+});

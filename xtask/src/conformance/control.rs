@@ -43,6 +43,11 @@ impl Control {
         Control { flags: flags.to_owned(), ..self }
     }
 
+    /// The flags with which it connects.
+    pub(super) fn connection(&self) -> String {
+        format!("--endpoints {} {}", self.endpoints, self.flags)
+    }
+
     fn command(&self, line: &str) -> Command {
         let mut command = isolated(self.programs.join("etcdctl"), &self.folder);
         // The default timeouts are too short for a busy machine.

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use super::control_plane::{ControlPlane, is_ready};
-use super::live_move::Pair;
+use super::pair::Pair;
 use crate::http;
 use crate::processes::{Output, Process};
 use crate::suite::programs::{read, within};

@@ -6,12 +6,16 @@ mod etcdctl;
 mod secured;
 mod coredns;
 mod moving;
+mod history;
+mod pair;
 mod live_move;
 mod regions;
 mod python_clients;
 mod rust_client;
 mod java_client;
 mod patroni;
+mod go_tests;
+mod vitess;
 mod kubernetes_tests;
 mod control_plane;
 mod kubernetes;
@@ -63,6 +67,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "python-etcd3", run: python_clients::etcd3, cost: Cost::Small },
     Suite { name: "rust-client", run: rust_client::run, cost: Cost::Small },
     Suite { name: "java-client", run: java_client::run, cost: Cost::Small },
+    Suite { name: "vitess", run: vitess::run, cost: Cost::Large },
     Suite { name: "patroni-move", run: patroni::moved, cost: Cost::Large },
     Suite { name: "patroni", run: patroni::run, cost: Cost::Large },
     Suite { name: "kubernetes-storage", run: kubernetes_tests::storage, cost: Cost::Large },

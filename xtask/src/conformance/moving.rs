@@ -1,19 +1,23 @@
 //! The way from etcd to Bramah with `bramah etcd import`, and the way back with a snapshot and etcdutl.
 
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
 use super::control::{Control, contains};
-use crate::suite::programs::isolated;
+use crate::ports::free_addresses;
+use crate::processes::{Output, Process};
+use crate::suite::programs::{isolated, within};
 use crate::suite::setting::Setting;
 use crate::suite::stores::{Cluster, Store};
 use crate::suite::tally::Tally;
+use crate::{go_programs, http};
 
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let etcd = setting.etcd()?;
     let back = snapshot(setting, &etcd, tally);
     tally.failures.extend(back.err().map(|error| format!("{error:#}")));
     match &setting.store {
-        Store::Bramah(_) => import(setting, &etcd, tally),
+        Store::Bramah(_) => import(setting, &etcd, tally).and_then(|()| import_from_kine(setting, tally)),
         Store::Etcd(_) => {
             tally.leave_out(&[("import", "it is a command of Bramah")]);
             Ok(())
@@ -59,6 +63,52 @@ fn import(setting: &Setting, etcd: &Store, tally: &mut Tally) -> Result<()> {
     tally.step("Bramah serves the same from it", || {
         ours.same_history()?;
         same(setting, &theirs, &ours, &lease)
+    })
+}
+
+/// kine makes no snapshots, and accepts only the transactions of Kubernetes.
+fn import_from_kine(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let (mut kine, address) = (
+        isolated(setting.with_go(go_programs::kine)?.join("kine"), &setting.folder),
+        free_addresses(1)?.remove(0),
+    );
+    kine.args([
+        "--listen-address",
+        &address,
+        "--metrics-bind-address",
+        "0",
+        "--endpoint",
+        "sqlite://kine.db",
+    ]);
+    let _kine = Process::start(kine, &setting.folder.join("kine.log"), Output::Log)?;
+    let (theirs, list) = (Control::new(setting, &address)?, "get /registry/ --prefix --write-out json");
+    within(60, || theirs.run(list))?;
+    // More than a page, and one key with a lease.
+    for number in 0..520 {
+        let lease = if number == 7 { " --lease e10" } else { "" };
+        theirs.txn(&format!(
+            "mod(\"/registry/{number}\") = \"0\"\n\nput /registry/{number} v{number}{lease}\n\n\n"
+        ))?;
+    }
+    let ours = Cluster::start(&setting.store, &setting.folder.join("from-kine"), 1)?;
+    tally.step("bramah etcd import from kine", || {
+        contains(
+            &setting.bramah(&format!("etcd import --from {address} --addresses {}", ours.address(0)))?,
+            "no snapshots",
+        )
+    })?;
+    tally.step("Bramah has the keys of kine, with their revisions and leases", || {
+        let copy = Control::new(setting, ours.address(0))?;
+        let keys = |control: &Control| {
+            let listed = http::json(&control.run(list)?)?;
+            let facts = |kv: &Value| {
+                ["key", "value", "create_revision", "mod_revision", "lease"].map(|it| kv[it].to_string())
+            };
+            anyhow::Ok(Vec::from_iter(listed["kvs"].as_array().context("no keys")?.iter().map(facts)))
+        };
+        let (expected, got) = (keys(&theirs)?, keys(&copy)?);
+        ensure!(expected.len() >= 520 && expected == got, "{} keys for {}", got.len(), expected.len());
+        copy.prints("lease timetolive e10", "granted with TTL(3600s)")
     })
 }
 

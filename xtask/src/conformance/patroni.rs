@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 
-use super::live_move::Pair;
+use super::pair::Pair;
 use crate::http;
 use crate::ports::free_addresses;
 use crate::processes::{Output, Process};

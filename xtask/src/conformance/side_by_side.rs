@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use crate::go_programs;
 use crate::suite::programs::{self, isolated};
 use crate::suite::setting::Setting;
-use crate::suite::stores::Cluster;
+use crate::suite::stores::{Cluster, Store};
 use crate::suite::tally::Tally;
 
 const LIMIT: Duration = Duration::from_secs(30 * 60);
@@ -21,16 +21,20 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     go_programs::go(&setting.source("side-by-side"), &["build", "-o", &program.to_string_lossy(), "."])?;
 
     let (seeds, calls) = if setting.quick { (1, "5000") } else { (4, "15000") };
-    for seed in 1..=seeds {
+    // A second oracle shows where Bramah has copied a bug of the first.
+    let older = Store::Etcd(setting.with_go(go_programs::older_etcds)?.join("etcd-3.5"));
+    for seed in 1..=seeds + 1 {
+        let is_older = seed > seeds;
         let folder = setting.folder.join(format!("seed-{seed}"));
-        let theirs = Cluster::new(&etcd, &folder.join("etcd"), 1, HASTY)?.started()?;
+        let theirs =
+            Cluster::new(if is_older { &older } else { &etcd }, &folder.join("etcd"), 1, HASTY)?.started()?;
         let ours = Cluster::start(&setting.store, &folder.join("store"), 3)?;
         // Odd seeds ask the leader, even ones a follower.
         let asked = (ours.leader()? + (seed + 1) % 2) % 3;
 
         let mut command = isolated(&program, &folder);
         command.args(["-etcd", theirs.address(0), "-bramah", ours.address(asked)]);
-        command.args(["-seed", &seed.to_string(), "-calls", calls]);
+        command.args(["-seed", &seed.to_string(), "-calls", calls]).args(is_older.then_some("-etcd-3.5"));
         let log = folder.join("calls.log");
         let ended = programs::run(command, &log, LIMIT)?;
         let failures = tally.failures.len();

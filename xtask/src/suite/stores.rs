@@ -26,7 +26,7 @@ pub(crate) enum Store {
 pub(crate) struct Member {
     pub(crate) clients: String,
     pub(crate) peers: String,
-    /// The client address that Bramah reports.
+    /// The client address that it reports. If that is another one, etcd serves TLS there.
     pub(crate) advertised: String,
     /// The address at which the other replicas of Bramah reach it.
     pub(crate) advertised_peers: String,
@@ -55,7 +55,12 @@ impl Store {
     }
 
     pub(crate) fn arguments_in(&self, cell: &str, members: &[Member], index: usize) -> String {
-        let (Member { clients, peers, .. }, number) = (&members[index], index + 1);
+        let (Member { clients, peers, advertised, .. }, number) = (&members[index], index + 1);
+        let (mut listened, mut url) = (format!("http://{clients}"), format!("http://{clients}"));
+        if advertised != clients {
+            url = format!("https://{advertised}");
+            listened += &format!(",{url}");
+        }
         let all =
             |name: fn((usize, &Member)) -> String| Vec::from_iter((1..).zip(members).map(name)).join(",");
         match self {
@@ -66,7 +71,7 @@ impl Store {
             ),
             Store::Etcd(_) => format!(
                 "--name m{number} --data-dir data-{number} --log-level warn \
-                 --listen-client-urls http://{clients} --advertise-client-urls http://{clients} \
+                 --listen-client-urls {listened} --advertise-client-urls {url} \
                  --listen-peer-urls http://{peers} --initial-advertise-peer-urls http://{peers} \
                  --initial-cluster {}",
                 all(|(number, member)| format!("m{number}=http://{}", member.peers))
@@ -132,7 +137,13 @@ impl Cluster {
         self.spawn_missing()
     }
 
-    fn spawn_missing(&mut self) -> Result<()> {
+    /// Kills all members with SIGKILL.
+    pub(crate) fn kill_all(&mut self) {
+        self.processes.fill_with(|| None);
+    }
+
+    /// Starts the members that do not run.
+    pub(crate) fn spawn_missing(&mut self) -> Result<()> {
         for (index, process) in self.processes.iter_mut().enumerate().filter(|(_, process)| process.is_none())
         {
             let mut command = isolated(self.store.program(), &self.folder);

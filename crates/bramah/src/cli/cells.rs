@@ -27,6 +27,9 @@ pub enum CellCommand {
         /// Go on without the cells that cannot be asked. Data that they have taken over becomes writable here too
         #[arg(long)]
         force: bool,
+        /// Let etcd's locks stop waiting for long leases. A holder from before the restore that still runs keeps trusting its lock
+        #[arg(long)]
+        forget_leases: bool,
     },
     /// Remove a cell from the list
     #[command(visible_alias = "rm")]

@@ -65,7 +65,14 @@ pub enum EtcdCommand {
         user: EtcdUser,
     },
     /// Lift the fence of an etcd without the cell, which must have stopped for good
-    Unfence(EtcdSource),
+    Unfence {
+        /// The etcd.
+        #[command(flatten)]
+        source: EtcdSource,
+        /// Go on although a cell still uses this etcd
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 /// A running etcd.
@@ -74,6 +81,14 @@ pub struct EtcdSource {
     /// A member of the etcd cluster, such as https://10.0.0.1:2379
     #[arg(long, value_name = "URL", value_parser = parse_url)]
     pub from: EtcdUrl,
+    /// How to get in.
+    #[command(flatten)]
+    pub access: EtcdAccess,
+}
+
+/// The credentials for a running etcd.
+#[derive(Debug, Args)]
+pub struct EtcdAccess {
     /// PEM file with the CA that signed etcd's certificate [default: the system's trusted CAs]
     #[arg(long, value_name = "FILE", value_parser = parse_path())]
     pub from_ca_file: Option<PathBuf>,
@@ -89,30 +104,6 @@ pub struct EtcdSource {
     /// File with that user's password
     #[arg(long, value_name = "FILE", requires = "from_user", value_parser = parse_path())]
     pub from_password_file: Option<PathBuf>,
-}
-
-impl From<EtcdSource> for ImportArgs {
-    fn from(source: EtcdSource) -> ImportArgs {
-        let EtcdSource {
-            from,
-            from_ca_file,
-            from_cert_file,
-            from_cert_key_file,
-            from_user,
-            from_password_file,
-        } = source;
-        let (from, file, fence) = (Some(from), None, false);
-        ImportArgs {
-            from,
-            file,
-            fence,
-            from_ca_file,
-            from_cert_file,
-            from_cert_key_file,
-            from_user,
-            from_password_file,
-        }
-    }
 }
 
 /// An etcd user.
@@ -134,26 +125,14 @@ pub struct ImportArgs {
     #[arg(long, group = "source", value_name = "URL", value_parser = parse_url)]
     pub from: Option<EtcdUrl>,
     /// A file from `etcdctl snapshot save`, or member/snap/db of a member that is not running
-    #[arg(long, group = "source", value_name = "SNAPSHOT", value_parser = parse_path())]
+    #[arg(long, group = "source", value_name = "SNAPSHOT", conflicts_with = "EtcdAccess", value_parser = parse_path())]
     pub file: Option<PathBuf>,
     /// First make etcd refuse all writes, until `etcdctl alarm disarm`
     #[arg(long, conflicts_with = "file")]
     pub fence: bool,
-    /// PEM file with the CA that signed etcd's certificate [default: the system's trusted CAs]
-    #[arg(long, value_name = "FILE", conflicts_with = "file", value_parser = parse_path())]
-    pub from_ca_file: Option<PathBuf>,
-    /// PEM file with a client certificate to present to etcd
-    #[arg(long, value_name = "FILE", conflicts_with = "file", value_parser = parse_path())]
-    pub from_cert_file: Option<PathBuf>,
-    /// PEM file with that certificate's private key [default: the certificate file]
-    #[arg(long, value_name = "FILE", requires = "from_cert_file", value_parser = parse_path())]
-    pub from_cert_key_file: Option<PathBuf>,
-    /// Authenticate to etcd as this user, who needs the root role
-    #[arg(long, value_name = "NAME", conflicts_with = "file", requires = "from_password_file")]
-    pub from_user: Option<String>,
-    /// File with that user's password
-    #[arg(long, value_name = "FILE", requires = "from_user", value_parser = parse_path())]
-    pub from_password_file: Option<PathBuf>,
+    /// How to get into a running etcd.
+    #[command(flatten)]
+    pub access: EtcdAccess,
 }
 
 /// The URL of an etcd member.

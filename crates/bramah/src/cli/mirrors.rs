@@ -46,7 +46,7 @@ pub enum MirrorCommand {
         /// Only show what may be missing
         #[arg(long)]
         dry_run: bool,
-        /// How long a subtree grants no locks, because clients of the source may still hold them [default: 2m]
+        /// How long the data grants no locks, because clients of the source may still hold them [default: 2m]
         #[arg(long, value_parser = input::restore_lock_delay)]
         lock_delay: Option<Duration>,
     },

@@ -29,7 +29,9 @@ pub async fn cell(shared: &Shared, command: CellCommand) -> Result<(), Failure> 
             Ok((added(name, &before, &client.cell_map().await?), json!({ "added": name })))
         }
         CellCommand::List => Ok(list_cells(&client.cell_map().await?)),
-        CellCommand::Resume { consent, force } => resume(client, consent, force).await,
+        CellCommand::Resume { consent, force, forget_leases } => {
+            resume(client, consent, force, forget_leases).await
+        }
         CellCommand::Remove { name } => {
             let name = input::bare(&name);
             client.remove_cell(name).await?;
@@ -39,7 +41,12 @@ pub async fn cell(shared: &Shared, command: CellCommand) -> Result<(), Failure> 
     .await
 }
 
-async fn resume(client: &Client, consent: Consent, force: bool) -> Result<(String, Value), Failure> {
+async fn resume(
+    client: &Client,
+    consent: Consent,
+    force: bool,
+    forget_leases: bool,
+) -> Result<(String, Value), Failure> {
     let (mut paused, mut mirrors, mut lines) = (client.mirrors().await?, Vec::new(), Vec::new());
     paused.retain(|mirror| mirror.restored);
     for mirror in &paused {
@@ -67,6 +74,10 @@ async fn resume(client: &Client, consent: Consent, force: bool) -> Result<(Strin
     };
     if (is_fenced || force) && !consent.dry_run {
         client.lift_fence().await?;
+    }
+    if forget_leases && !consent.dry_run {
+        client.forget_leases().await?;
+        lines.push("etcd's locks no longer wait for the leases of earlier holders".to_owned());
     }
     let accepts = if consent.dry_run { "would accept changes" } else { "accepts changes now" };
     lines.extend(is_fenced.then(|| format!("this cell {accepts}")));

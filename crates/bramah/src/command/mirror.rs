@@ -105,7 +105,7 @@ async fn answer(client: &Client, command: MirrorCommand) -> Result<(String, Valu
             let mut text = promoted(&promotion, dry_run);
             if client.status().await.is_ok_and(|status| status.cell_version < 6) {
                 text += "\nbefore cell version 6 it moves no numbers and delays no locks, so stop all clients of the source";
-            } else if matches!(target, Mirrored::Tree(_)) && !dry_run && lock_delay != Some(Duration::ZERO) {
+            } else if !dry_run && lock_delay != Some(Duration::ZERO) {
                 text += &format!("\nit grants no locks for {delay}");
             }
             return Ok((text, json!(promotion)));

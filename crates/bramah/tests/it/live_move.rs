@@ -141,6 +141,23 @@ fn a_rehearsal_is_discarded_and_a_lifted_fence_stops_the_cell() {
     put(&cell, "goes on", 0).unwrap();
 }
 
+/// Guarantee V-6.
+#[test]
+fn a_cell_that_restarts_while_it_is_in_charge_waits_for_etcd_or_for_the_operator() {
+    let (etcd, mut cell) = following();
+    cell.json(&["etcd", "switch", "--force"]);
+    drop(etcd);
+    put(&cell, "without a standby", 0).unwrap();
+    cell.replicas.remove(0).kill();
+    let mut server = cell.layout.server(1, &cell.folder.path().join("replica-1"));
+    cell.replicas
+        .push(Replica::spawn(server.arg("--mirror-credentials").arg(cell.folder.path().join("credentials"))));
+    cell.wait_for_leader();
+    assert_eq!(look_until(|| move_of(&cell), |it| it["state"] != "leading")["state"], "returning");
+    cell.json(&["etcd", "finish"]);
+    assert_eq!(put(&cell, "goes on", 0), Ok(4));
+}
+
 #[test]
 fn a_copy_of_an_etcd_that_has_lost_its_past_grants_no_lock() {
     let (mut etcd, cell) = following();
@@ -153,6 +170,36 @@ fn a_copy_of_an_etcd_that_has_lost_its_past_grants_no_lock() {
     assert_eq!(look_until(|| move_of(&cell), |it| it["differs"] == true)["differs"], true);
     let refusal = call(&cell, methods::LOCK, pb::LockRequest { name: "lock".into(), lease: 0 }).unwrap_err();
     assert!(refusal.message.contains("differs from etcd"), "{refusal}");
+}
+
+/// Guarantee L-9.
+#[test]
+fn a_copy_that_outlives_its_etcd_is_restored_and_waits_for_the_leases_of_its_locks() {
+    let (etcd, mut cell) = following();
+    let contend = |cell: &ProcessCell, id, key, ttl| {
+        call(cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id, ttl }).unwrap();
+        put(cell, key, id)
+    };
+    contend(&cell, 7, "lock/7", 300).unwrap();
+    // The copy learns the time to live after the key. A switch needs it.
+    for order in [&["switch", "--force"], &["switch", "--back"]] {
+        cell.json(&[&["etcd"], &order[..]].concat());
+    }
+    drop(etcd);
+    let backup = cell.folder.path().join("backup");
+    cell.json(&["snapshot", "save", backup.to_str().unwrap()]);
+    cell.replicas.remove(0).kill();
+    let mut server = cell.layout.server(1, &cell.folder.path().join("restored"));
+    cell.replicas.push(Replica::spawn(server.arg("--restore-from").arg(backup)));
+    cell.wait_for_leader();
+    assert_eq!(move_of(&cell)["state"], "restored");
+    cell.json(&["etcd", "finish"]);
+    assert_eq!(stdout(&cell.run(&["etcd", "ls"])), "lock/7\nold\n");
+    assert!(contend(&cell, 8, "other/8", 10).unwrap_err().message.contains("time to live of its lease"));
+    let warns = || stdout(&cell.run(&["status"])).contains("--forget-leases");
+    assert!(look_until(warns, |does| *does));
+    cell.json(&["cell", "resume", "--forget-leases"]);
+    assert!(!look_until(warns, |does| !*does));
 }
 
 #[test]

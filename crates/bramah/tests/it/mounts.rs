@@ -358,6 +358,15 @@ fn a_source_that_returns_after_a_promotion_grants_no_lock_and_warns_until_it_is_
 }
 
 #[test]
+fn an_operator_can_give_up_a_partner_of_a_mount_that_is_gone() {
+    let home = ProcessCell::start(1);
+    let (_west, replica) = start_west(&home);
+    home.json(&["mount", "add", "/d", "test,west"]);
+    drop(replica);
+    home.json(&["cell", "resume", "--force", "--timeout", "1s"]);
+}
+
+#[test]
 fn an_operator_can_overrule_the_promotion_of_a_whole_tree() {
     let home = ProcessCell::start(1);
     let (west, replica) = start_west(&home);

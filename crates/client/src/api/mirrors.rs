@@ -390,6 +390,7 @@ impl Client {
             | Verb::Pause
             | Verb::Resume
             | Verb::LiftFence
+            | Verb::ForgetLeases
             | Verb::Declare => Repeat::Always,
             Verb::Unspecified
             | Verb::Remove

@@ -98,6 +98,16 @@ impl Client {
         self.send_change(ChangeRequest { verb: Verb::LiftFence.into(), ..Default::default() }).await.map(drop)
     }
 
+    /// Ends the wait of etcd's locks for holders from before a restore, a rollback or a promotion. Make sure that those have stopped.
+    ///
+    /// # Errors
+    /// As [`Client::lift_fence`].
+    pub async fn forget_leases(&self) -> Result<(), Error> {
+        self.send_change(ChangeRequest { verb: Verb::ForgetLeases.into(), ..Default::default() })
+            .await
+            .map(drop)
+    }
+
     /// Makes the data read-only again. It stays as it is, in a paused mirror. If there is no data, the mirror
     /// begins to copy.
     ///

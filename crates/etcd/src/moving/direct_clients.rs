@@ -21,26 +21,38 @@ const MAX_BYTES: usize = 16 << 20;
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Counts {
     requests: f64,
+    own_requests: f64,
     watch_streams: f64,
     keep_alive_streams: f64,
 }
 
 /// What shows that an etcd has other clients than the cell, which has one watch. Empty if nothing does.
 pub async fn direct_clients(etcd: &Upstream, has_tls: bool) -> Vec<String> {
+    sample(etcd, &etcd.addresses, has_tls).await.map_or_else(|why| vec![why], |samples| findings(&samples))
+}
+
+/// Whether a cell makes calls, as far as the members tell.
+pub async fn is_used_by_cell(etcd: &Upstream, has_tls: bool) -> bool {
+    let members = etcd.addresses.chunks(1).map(|member| sample(etcd, member, has_tls));
+    let mut told = futures_util::future::join_all(members).await.into_iter().flatten();
+    told.any(|samples| samples.windows(2).any(|two| two[1].own_requests > two[0].own_requests))
+}
+
+async fn sample(etcd: &Upstream, addresses: &[String], has_tls: bool) -> Result<Vec<Counts>, String> {
     let mut samples = Vec::new();
     for _ in 0..SAMPLES {
         let mut counts = Counts::default();
-        for address in &etcd.addresses {
+        for address in addresses {
             let text = timeout(FETCH_LIMIT, fetch(&*etcd.transport, address, has_tls)).await;
             let text = text.unwrap_or(Err(Status::of(Code::Unavailable, "no answer")));
             if let Err(why) = text.and_then(|text| counts.add(&String::from_utf8_lossy(&text))) {
-                return vec![format!("the metrics of {address} cannot be read ({why})")];
+                return Err(format!("the metrics of {address} cannot be read ({why})"));
             }
         }
         samples.push(counts);
         sleep(PAUSE).await;
     }
-    findings(&samples)
+    Ok(samples)
 }
 
 fn findings(samples: &[Counts]) -> Vec<String> {
@@ -64,7 +76,8 @@ impl Counts {
         for (series, value) in metrics.lines().filter_map(|line| line.rsplit_once(' ')) {
             let (value, renews) = (value.parse().unwrap_or(0.0), series.contains("\"LeaseKeepAlive\""));
             match series.split('{').next().unwrap_or_default() {
-                "etcd_server_client_requests_total" if !series.contains(&own) => self.requests += value,
+                "etcd_server_client_requests_total" if series.contains(&own) => self.own_requests += value,
+                "etcd_server_client_requests_total" => self.requests += value,
                 "etcd_debugging_mvcc_watch_stream_total" => {
                     (self.watch_streams, is_etcd) = (self.watch_streams + value, true)
                 }
@@ -104,7 +117,7 @@ async fn fetch(transport: &dyn Transport, address: &str, has_tls: bool) -> Resul
 mod tests {
     use super::*;
 
-    fn sample(own: u32, others: u32, watches: u32, renewing: u32) -> Counts {
+    fn counts(own: u32, others: u32, watches: u32, renewing: u32) -> Counts {
         let mut counts = Counts::default();
         let text = format!(
             "etcd_server_client_requests_total{{client_api_version=\"bramah\",type=\"unary\"}} {own}\n\
@@ -120,8 +133,8 @@ mod tests {
 
     #[test]
     fn only_the_traffic_of_others_counts() {
-        assert!(findings(&[sample(1, 7, 1, 3), sample(900, 7, 1, 0)]).is_empty());
-        let found = findings(&[sample(1, 7, 3, 1), sample(1, 9, 3, 2)]);
+        assert!(findings(&[counts(1, 7, 1, 3), counts(900, 7, 1, 0)]).is_empty());
+        let found = findings(&[counts(1, 7, 3, 1), counts(1, 9, 3, 2)]);
         assert_eq!(found, ["requests in 3 s: 2", "watch streams: 2", "keep-alive streams: 1"]);
         assert!(Counts::default().add("404 page not found").is_err());
     }

@@ -14,6 +14,6 @@ pub mod fence;
 mod direct_clients;
 
 pub use bramah_machine::internal::moving::Phase;
-pub use direct_clients::direct_clients;
+pub use direct_clients::{direct_clients, is_used_by_cell};
 pub use order::Order;
-pub use upstream::{Failed, Login, Upstream};
+pub use upstream::{Failed, Login, Upstream, is_denial};

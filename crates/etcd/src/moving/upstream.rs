@@ -67,7 +67,7 @@ impl std::fmt::Debug for Upstream {
 }
 
 /// Whether etcd does not accept the caller, or no longer accepts its token.
-pub(super) fn is_denial(status: &Status) -> bool {
+pub fn is_denial(status: &Status) -> bool {
     matches!(status.code, Code::PermissionDenied | Code::Unauthenticated)
         || *status == Error::UserEmpty.into()
         || *status == Status::AUTH_FAILED

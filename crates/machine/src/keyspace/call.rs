@@ -134,6 +134,8 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) moving: Option<Phase>,
     /// A new history grants no locks yet.
     pub(crate) delays_locks: bool,
+    /// The call asks for a lock that waits for a forgotten lease.
+    pub(crate) is_withheld: bool,
     pub(crate) claims: &'a Claims,
     /// The same, if all replicas have just restarted and some locks wait for another cell.
     pub(crate) awaited: Option<&'a Awaited>,
@@ -146,7 +148,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) work_left: &'a mut usize,
 }
 
-fn has_step(operation: &Operation, is_wanted: impl Fn(&Step) -> bool) -> bool {
+pub(super) fn has_step(operation: &Operation, is_wanted: impl Fn(&Step) -> bool) -> bool {
     match operation {
         Operation::Step(step) => is_wanted(step),
         Operation::Txn(txn) => txn.steps().any(is_wanted),
@@ -280,7 +282,9 @@ impl Keyspace {
             _ if self.changes_mirror(operation, around) => Err(Error::PermissionDenied),
             // The released errors have no better way to say "not now".
             _ if around.is_fenced && has_step(operation, writes) => Err(Error::TooManyRequests),
-            _ if has_step(operation, |step| self.gives_contested_lock(step, around)) => {
+            _ if around.is_withheld
+                || has_step(operation, |step| self.gives_contested_lock(step, around)) =>
+            {
                 Err(Error::TooManyRequests)
             }
             Operation::Revoke(id) if self.keeps_waiter_back(*id, around.awaited) => {

@@ -3,10 +3,13 @@
 //! They have no call of their own in most clients. A contender puts the key `NAME/LEASE`, and holds the lock once the older keys of
 //! that name are gone.
 
-use super::call::Surroundings;
+use bytes::Bytes;
+
+use super::call::{Operation, Surroundings, has_step};
 use super::txn::{Put, Step};
 use super::{KeyRange, Keyspace};
 use crate::claims::{Awaited, Claims};
+use crate::forgotten_leases::ForgottenLeases;
 
 /// `NAME/`, if the key is that of a contender.
 fn lock_of(key: &[u8], lease: i64) -> Option<&[u8]> {
@@ -14,6 +17,42 @@ fn lock_of(key: &[u8], lease: i64) -> Option<&[u8]> {
 }
 
 impl Keyspace {
+    /// The key of a step that asks for a lock, and the time to live of its lease, if `counts` accepts that.
+    fn contender<'a>(&self, step: &'a Step, counts: impl Fn(i64) -> bool) -> Option<(&'a Bytes, i64)> {
+        let Step::Put(Put { key, lease: Some(lease @ 1..), .. }) = step else { return None };
+        let ttl = self.leases.get(*lease)?.ttl;
+        (counts(ttl) && lock_of(key, *lease).is_some()).then_some((key, ttl))
+    }
+
+    /// The longest time to live among the contenders of an operation, if it exceeds the known one.
+    pub(crate) fn longer_lock_ttl(&self, operation: &Operation, known: i64) -> Option<i64> {
+        let of_step = |step| Some(self.contender(step, |ttl| ttl > known)?.1);
+        match operation {
+            Operation::Step(step) => of_step(step),
+            Operation::Txn(txn) => txn.steps().filter_map(of_step).max(),
+            _ => None,
+        }
+    }
+
+    /// The longest time to live among the present contenders and the known one.
+    pub(crate) fn longest_lock_ttl(&self, known: i64) -> i64 {
+        let is_of_lock = |id| self.store.keys_of_lease(id).any(|key| lock_of(key, id).is_some());
+        let long = self.leases.iter().filter(|(id, lease)| lease.ttl > known && is_of_lock(*id));
+        long.map(|(_, lease)| lease.ttl).max().unwrap_or(known)
+    }
+
+    pub(crate) fn asks_for_withheld_lock(
+        &self,
+        operation: &Operation,
+        forgotten: &ForgottenLeases,
+        now_ms: u64,
+    ) -> bool {
+        !forgotten.waits.is_empty()
+            && has_step(operation, |step| {
+                self.contender(step, |_| true).is_some_and(|(key, ttl)| forgotten.withhold(key, ttl, now_ms))
+            })
+    }
+
     /// Whether a step asks for such a lock, or passes it on. In disputed data, any key with a lease may be a lock.
     pub(super) fn gives_contested_lock(&self, step: &Step, around: &Surroundings<'_>) -> bool {
         match step {

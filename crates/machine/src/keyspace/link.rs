@@ -54,12 +54,19 @@ pub enum Phase {
     Discarded,
     /// The fence was lifted while the cell was in charge, so the cell has stopped.
     Unfenced,
+    /// All replicas were down while the cell was in charge. Calls wait until the leader has seen that the fence still stands.
+    Returning,
 }
 
 impl Phase {
     /// Whether calls go to etcd.
     pub fn is_at_etcd(self) -> bool {
         matches!(self, Phase::Following | Phase::Preparing | Phase::Switching | Phase::Opening)
+    }
+
+    /// Whether etcd may have revisions that the keyspace lacks.
+    pub fn may_be_stale(self) -> bool {
+        self.is_at_etcd() || self == Phase::Returning
     }
 
     /// Whether the keyspace changes by itself, as without a link.
@@ -81,6 +88,7 @@ impl Phase {
                 | (Preparing, Switching | Opening)
                 | (Switching, Leading | Opening)
                 | (Leading, Draining | Alone | Unfenced)
+                | (Returning, Leading | Unfenced)
                 | (Draining, Leading | Opening | Alone | Unfenced)
                 | (Opening, Following)
                 | (Copying | Following | Restored | Unfenced, Discarded)

@@ -35,11 +35,12 @@ impl State {
             );
         }
         match (self.mirror(id).cloned(), action) {
-            (_, Action::Declared { cell, history, holder, yielded, disputed, proves_rollback }) => {
-                self.hear_holder(&cell, holder, proves_rollback);
+            (_, Action::Declared { cell, history, holder, yielded, disputed, lost }) => {
+                self.hear_holder(&cell, holder, lost);
                 disputed.iter().for_each(|scope| self.end_locks_in(scope, events));
                 self.give_up((&cell, history), yielded, events, effects);
             }
+            (_, Action::ForgetLeases) => self.forget_leases(),
             (None, Action::Add { cell, source, summary, now_ms }) => {
                 let (new, upstream) =
                     (Mirror::new(id, target, cell, source, summary.history), summary.upstream.clone());
@@ -199,6 +200,11 @@ impl State {
             Scope::Keys(prefix) => {
                 self.keyspace.take_over(&range_of(prefix), count as i64, self.time_ms);
                 self.count_keyspace();
+                let ttl = self.progress_of(&mirror.cell).map_or(0, |seen| seen.lock_ttl);
+                match lock_delay_ms {
+                    Some(delay_ms) => self.delay_key_locks(prefix.clone(), delay_ms),
+                    None => self.await_leases(prefix.clone(), self.time_ms, ttl),
+                }
             }
         }
         Ok(reply)

@@ -67,8 +67,11 @@ pub enum Action {
         holder: Option<Holder>,
         yielded: Vec<Holding>,
         disputed: Vec<Scope>,
-        proves_rollback: bool,
+        /// What the other cell has seen, and this one has lost.
+        lost: Option<crate::timeline::Progress>,
     },
+    /// Ends the waits for the leases of earlier histories. It concerns no mirror either.
+    ForgetLeases,
 }
 
 impl Mirror {
@@ -151,6 +154,7 @@ impl MirrorCommand {
             | Action::HandOver { .. }
             | Action::Pause
             | Action::Confirm
+            | Action::ForgetLeases
             | Action::Resume => Some(&self.target),
             Action::Stage { .. }
             | Action::Step { .. }
@@ -169,6 +173,7 @@ impl MirrorCommand {
             | Action::Resume
             | Action::Confirm
             | Action::Past { .. }
+            | Action::ForgetLeases
             | Action::Declared { .. } => LAPSE_VERSION,
             Action::Add { .. }
             | Action::Remove
@@ -200,6 +205,7 @@ impl MirrorCommand {
             | Action::Report { .. }
             | Action::Pause
             | Action::Confirm
+            | Action::ForgetLeases
             | Action::Past { .. } => false,
         }
     }

@@ -62,8 +62,8 @@ impl State {
             is_awaited: is_unproven && before.as_ref().is_some_and(|it| it.is_awaited),
             disputes,
         });
-        let proves_rollback = holder.is_some() && seen.is_some_and(|seen| self.has_lost(seen));
-        if self.version < LAPSE_VERSION || (holder == before && !proves_rollback) {
+        let lost = seen.filter(|seen| holder.is_some() && self.has_lost(*seen));
+        if self.version < LAPSE_VERSION || (holder == before && lost.is_none()) {
             return Ok(None);
         }
         if before.is_none() && self.holders().count() >= MAX_CELLS {
@@ -79,7 +79,7 @@ impl State {
         // The entry that notes a restart may still be under way, and will let the claim count.
         let holder = holder.map(|holder| Holder { is_awaited: is_unproven, ..holder });
         let (cell, history) = (cell.clone(), *history);
-        let action = Action::Declared { cell, history, holder, yielded, disputed, proves_rollback };
+        let action = Action::Declared { cell, history, holder, yielded, disputed, lost };
         Ok(Some(MirrorCommand::new(0, Scope::Tree(Path::root()), action)))
     }
 

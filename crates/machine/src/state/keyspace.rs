@@ -82,6 +82,7 @@ impl State {
         if self.version < SINCE_VERSION {
             return Err(Refusal::invalid("the cell has no keyspace before version 3; upgrade all replicas"));
         }
+        let known_ttl = self.longest_lock_ttl();
         let around = Surroundings {
             principal,
             is_revoked,
@@ -91,6 +92,7 @@ impl State {
             is_fenced: self.is_fenced(),
             moving: self.move_phase(),
             delays_locks: self.version >= LAPSE_VERSION && self.delays_all_locks(),
+            is_withheld: self.version >= LAPSE_VERSION && self.withholds_lock(&call.operation),
             claims: &self.claims,
             awaited: self.claims.awaited(self.recent_restart()),
             now_ms: self.time_ms,
@@ -103,7 +105,12 @@ impl State {
         } else {
             None
         };
+        let before = self.keyspace.store().revision();
+        let lock_ttl = self.keyspace.longer_lock_ttl(&call.operation, known_ttl);
         let ttl = self.keyspace.apply(call, around, effects);
+        if let Some(ttl) = lock_ttl.filter(|_| self.keyspace.store().revision() > before) {
+            self.note_lock_ttl(ttl);
+        }
         imported.into_iter().for_each(|totals| self.follow_if_imported(totals));
         self.count_keyspace();
         let revision = self.keyspace.store().revision();

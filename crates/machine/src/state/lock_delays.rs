@@ -35,7 +35,8 @@ impl State {
     pub fn next_lock_delay_ms(&self) -> Option<u64> {
         let of_locks = self.locks.delays.get_min().map(|(end, _)| *end);
         let of_subtrees = self.subtree_delays().filter(|end_ms| *end_ms > self.time_ms);
-        of_locks.into_iter().chain(self.orphaned_delay(&Path::root())).chain(of_subtrees).min()
+        let of_all = self.orphaned_delay(&Path::root());
+        of_locks.into_iter().chain(of_all).chain(of_subtrees).chain(self.lease_wait_ends(b"")).min()
     }
 
     /// Grants no lock for this long, because a new history does not know who holds the locks of the old one. `None` is the
@@ -50,6 +51,9 @@ impl State {
             self.time_ms = now_ms;
         }
         self.delay_locks_within(&Path::root(), delay_ms);
+        if delay_ms.is_none() {
+            self.await_leases(bytes::Bytes::new(), self.time_ms, 0);
+        }
     }
 
     /// The same for the locks of a subtree.

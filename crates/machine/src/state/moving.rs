@@ -90,10 +90,8 @@ impl Move {
             MoveStep::Compared { revision, difference } if difference.is_empty() => link.compared = revision,
             MoveStep::Compared { difference, .. } => link.difference = difference,
             MoveStep::SetAuthRevision(revision) => link.auth_revision = revision,
-            MoveStep::End
-                if link.phase.is_writable() || (link.phase.is_closed() && link.phase != Phase::Copying) =>
-            {
-                if link.phase.is_closed() {
+            MoveStep::End if !is_copy && !matches!(link.phase, Phase::Copying | Phase::Draining) => {
+                if !link.phase.is_writable() {
                     state.keyspace.leases.renew_all(state.time_ms);
                 }
                 state.set_etcd_link(None);
@@ -185,6 +183,15 @@ impl State {
         }
         self.count_keyspace();
         Ok(())
+    }
+
+    /// For a restart of all replicas. The operator may have given the cell up, and lifted the fence.
+    pub(super) fn doubt_fence_of_etcd(&mut self) {
+        if let Some(link) =
+            self.etcd_link().filter(|link| matches!(link.phase, Phase::Leading | Phase::Draining))
+        {
+            self.set_etcd_link(Some(entered(Link::clone(link), Phase::Returning)));
+        }
     }
 
     /// After the restored moment, either side may have taken over.

@@ -15,6 +15,7 @@ impl State {
         let revision = self.revision();
         if begin.after_restart && !self.timelines.contains(begin.id) {
             self.await_holders();
+            self.doubt_fence_of_etcd();
             self.timelines.restart = Some(Restart {
                 revision: self.recent_restart().map_or(revision, |earlier| earlier.revision),
                 newest_session: self.sessions.opened,
@@ -34,7 +35,8 @@ impl State {
     pub fn progress(&self) -> Progress {
         let (timeline, key_revision) =
             (self.timelines.current(), self.keyspace.store().revision().unsigned_abs());
-        Progress { history: self.history.id, timeline, revision: self.revision(), key_revision }
+        let (history, lock_ttl) = (self.history.id, self.longest_lock_ttl());
+        Progress { history, timeline, revision: self.revision(), key_revision, lock_ttl }
     }
 
     /// Whether this history once came further. Before the first entry after a restart, the old timeline has no end yet.
@@ -47,10 +49,15 @@ impl State {
                 || self.timelines.have_lost_keys(seen.timeline, seen.key_revision))
     }
 
-    pub(crate) fn note_rollback(&mut self) {
-        if let Some(restart) = &mut self.timelines.restart {
-            restart.is_rollback = !planted::is(Bug::RollbackGrantsLocks);
-        }
+    pub(crate) fn note_rollback(&mut self, lost: Progress) {
+        let Some(restart) =
+            self.timelines.restart.as_mut().filter(|_| !planted::is(Bug::RollbackGrantsLocks))
+        else {
+            return;
+        };
+        restart.is_rollback = true;
+        let since_ms = restart.until_ms.saturating_sub(RECENT_MS.into());
+        self.await_leases(bytes::Bytes::new(), since_ms, lost.lock_ttl);
     }
 
     /// The cell time until which no lock is granted, because the cell was rolled back.

@@ -1,8 +1,8 @@
-// What changes slowly, and is easily forgotten: versions, backups, certificates, and the size of the keyspace.
+// What changes slowly, and is easily forgotten: versions, backups, certificates, the size of the keyspace, and a move from etcd.
 
 /** @import { Status } from "../types.js" */
 import { html } from "../vendor/preact.js";
-import { bytes, count, date, duration, series } from "../lib/format.js";
+import { bytes, count, date, duration, number, series } from "../lib/format.js";
 import { link } from "../lib/paths.js";
 import { figure } from "../parts/text.js";
 
@@ -31,6 +31,17 @@ function keys({ keyspace }) {
 }
 
 /** @param {Status} status */
+function move({ etcd_move: moving }) {
+  if (!moving) return null;
+  const equal = moving.compared_revision ? `equal at ${number(moving.compared_revision)}` : "not yet";
+  return html`<div class="facts cell-facts">
+    ${figure(moving.state.replace("_", " "), "move from etcd")}
+    ${figure(count(moving.lag, "revision"), "lag")}
+    <span class=${moving.differs ? "state-text bad" : ""}>${figure(moving.differs ? "different" : equal, "compared with etcd")}</span>
+  </div>`;
+}
+
+/** @param {Status} status */
 export function cellFacts(status) {
   const all = status.replicas.flatMap(({ figures }) => figures ?? []);
   const programs = new Set(all.map(({ version }) => version));
@@ -44,5 +55,5 @@ export function cellFacts(status) {
     ${backup(status)}
     ${certificate(expires, status.time_ms)}
     ${keys(status)}
-  </div>`;
+  </div>${move(status)}`;
 }

@@ -26,13 +26,17 @@ const DENIED_BY_MIRROR_OR_ACL: Status = Status::of(
     Code::PermissionDenied,
     "etcdserver: permission denied: the key is in a read-only mirror, or /acl/etcd does not list the caller",
 );
-const MOVING: Status = Status::of(
+pub(super) const MOVING: Status = Status::of(
     Code::Unavailable,
     "etcdserver: a move from etcd does not allow this now; see `bramah etcd status`",
 );
 const LOCKS_DELAYED: Status = Status::of(
     Code::Unavailable,
     "etcdserver: this cell was restored or rolled back, and grants no locks until its lock-delay is over",
+);
+pub(super) const LEASES_AWAITED: Status = Status::of(
+    Code::Unavailable,
+    "etcdserver: this lock may have a holder from before a restore, a rollback or a promotion, so it waits for the lock-delay and for the time to live of its lease; see `bramah status`",
 );
 const LOCKS_CONTESTED: Status = Status::of(
     Code::Unavailable,

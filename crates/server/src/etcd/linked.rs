@@ -74,7 +74,10 @@ impl Linked {
             return Ok(Arc::clone(connections));
         }
         let (dialer, members) = (self.dialer.clone(), addresses.to_vec());
-        let read = tokio::task::spawn_blocking(move || connections(&dialer, &members)).await;
+        let read = match dialer.fence_password {
+            Some(_) => Ok(connections(&dialer, &members)),
+            None => tokio::task::spawn_blocking(move || connections(&dialer, &members)).await,
+        };
         let connections = Arc::new(read.map_err(|_| Status::STOPPED)??);
         *self.read_at.lock() = Instant::now();
         *self.known.lock() = Some((addresses.to_vec(), Arc::clone(&connections)));
@@ -94,13 +97,19 @@ fn connections(dialer: &Dialer, addresses: &[String]) -> Result<Connections, Sta
     let (transport, folder) =
         dialer.to_etcd(has_tls).map_err(|failure| Status::new(Code::FailedPrecondition, failure.message))?;
     let read = |name: &str| folder.as_ref().map_or(Ok(None), |folder| read_line(&folder.join(name)));
-    let (user, fence_password) = (read("user")?.unwrap_or(ROOT.to_owned()), read("fence-password")?);
+    let (user, fence_password) = (
+        read("user")?.unwrap_or(ROOT.to_owned()),
+        read("fence-password")?.or(dialer.fence_password.map(str::to_owned)),
+    );
     let login = read("password")?.map(|password| (user.trim().to_owned(), password));
     let members: Vec<String> = addresses.iter().map(|it| it.trim_start_matches(HTTPS).to_owned()).collect();
-    let of_fence = fence_password.clone().map(|password| Some((fence::NAME.to_owned(), password)));
+    let with_fence_password =
+        |user: &str| fence_password.clone().map(|password| Some((user.to_owned(), password)));
+    // In etcd 3.4, root keeps that password when an operator lifts the fence, which the cell must notice.
+    let logins = [with_fence_password(fence::NAME), Some(login.clone()), with_fence_password(ROOT)];
     Ok(Connections {
         outside: Upstream::new(Arc::clone(&transport), members.clone(), vec![login.clone()]),
-        inside: Upstream::new(transport, members, of_fence.into_iter().chain([login.clone()]).collect()),
+        inside: Upstream::new(transport, members, logins.into_iter().flatten().collect()),
         has_tls,
         login,
         fence_password,

@@ -194,7 +194,9 @@ impl Etcd {
             self.front.cell.note_local_read();
         } else {
             self.barrier().await?;
-            if !serializable && self.is_at_etcd() {
+            if !serializable
+                && self.front.cell.read(State::move_phase).is_some_and(|phase| phase.may_be_stale())
+            {
                 Box::pin(self.catch_up_with_etcd()).await?;
             }
         }
@@ -279,6 +281,11 @@ impl Handler {
         let Sent { reply, call } = self.etcd.writer.send(&self.caller, operation)?;
         match reply.await.unwrap_or(Err(Status::TIMED_OUT))? {
             Err(Error::NoSpace) => Box::pin(self.write_after_compaction(call.operation)).await,
+            Err(Error::TooManyRequests)
+                if self.cell().read(|state| state.withholds_lock(&call.operation)) =>
+            {
+                Err(super::door::LEASES_AWAITED)
+            }
             result => Ok(result?),
         }
     }

@@ -46,6 +46,8 @@ pub(crate) struct Dialer {
     /// Trusted for a source that has none in its credentials.
     own_authorities: Option<PathBuf>,
     requires_tls: bool,
+    /// The password of the fence of etcd, for a replica that has no thread to read it from a file.
+    pub(crate) fence_password: Option<&'static str>,
 }
 
 type Secured = (Arc<dyn Transport>, Option<AsciiMetadataValue>);
@@ -53,7 +55,13 @@ type Secured = (Arc<dyn Transport>, Option<AsciiMetadataValue>);
 #[cfg(test)]
 impl Default for Dialer {
     fn default() -> Dialer {
-        Dialer { transport: Arc::new(Tcp), credentials: None, own_authorities: None, requires_tls: false }
+        Dialer {
+            transport: Arc::new(Tcp),
+            credentials: None,
+            own_authorities: None,
+            requires_tls: false,
+            fence_password: None,
+        }
     }
 }
 
@@ -64,6 +72,7 @@ impl Dialer {
             credentials: options.mirror_credentials.clone(),
             own_authorities: options.clients_tls.as_ref().and_then(|tls| tls.authorities.clone()),
             requires_tls: options.require_tls,
+            fence_password: None,
         }
     }
 

@@ -59,6 +59,15 @@ impl Mirrors {
             }
             return Ok(ChangeReply::default());
         }
+        if verb == Verb::ForgetLeases {
+            let root = Scope::Tree(Path::root());
+            self.permit(by, &root)?;
+            if self.front.cell.read(State::version) >= LAPSE_VERSION {
+                self.propose(by, MirrorCommand::new(0, root.clone(), Action::ForgetLeases), deadline).await?;
+                self.record(sender, "forget_leases", &root);
+            }
+            return Ok(ChangeReply::default());
+        }
         let target = messages::scope(request.target, self.front.cell.name())?;
         self.permit(by, &target)?;
         let (mut reply, version) = (ChangeReply::default(), self.front.cell.read(State::version));
@@ -116,7 +125,7 @@ impl Mirrors {
                 };
                 ("promote_mirror", self.at(&target)?.command(action))
             }
-            Verb::Unspecified | Verb::Identify | Verb::LiftFence | Verb::Declare => {
+            Verb::Unspecified | Verb::Identify | Verb::LiftFence | Verb::Declare | Verb::ForgetLeases => {
                 return Err(invalid("this replica is too old for the change; upgrade all replicas"));
             }
         };
@@ -149,7 +158,7 @@ impl Mirrors {
         if matches!(verb, Verb::HandOver | Verb::Confirm) {
             let last = move |state: &State| match &target {
                 Scope::Tree(top) => (state.revision(), state.lock_delay_within(top)),
-                keys => (state.revision_of(keys), 0),
+                keys @ Scope::Keys(prefix) => (state.revision_of(keys), state.lease_wait_within(prefix)),
             };
             (reply.revision, reply.lock_delay_ms) = self.compute(last).await?;
             if planted::is(Bug::SwitchEndsEarly) {

@@ -101,15 +101,15 @@ pub(super) fn wire_declaration(
 }
 
 pub(super) fn wire_progress(
-    Progress { history, timeline, revision, key_revision }: Progress,
+    Progress { history, timeline, revision, key_revision, lock_ttl }: Progress,
 ) -> wire::Progress {
-    wire::Progress { history, timeline, revision, key_revision }
+    wire::Progress { history, timeline, revision, key_revision, lock_ttl }
 }
 
 pub(super) fn progress(
-    wire::Progress { history, timeline, revision, key_revision }: wire::Progress,
+    wire::Progress { history, timeline, revision, key_revision, lock_ttl }: wire::Progress,
 ) -> Progress {
-    Progress { history, timeline, revision, key_revision }
+    Progress { history, timeline, revision, key_revision, lock_ttl }
 }
 
 /// Reads a declaration to the cell with this name.

@@ -29,6 +29,19 @@ pub(crate) struct CellStatus {
     backups: Option<Backups>,
     /// Null if the cell has no keyspace yet.
     keyspace: Option<KeyspaceSize>,
+    /// Null unless a live move from etcd is under way.
+    etcd_move: Option<EtcdMove>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct EtcdMove {
+    /// As `bramah etcd status` names it.
+    state: String,
+    /// The revisions by which the copy or the standby is behind.
+    lag: u64,
+    /// The last revision at which both sides were equal, or 0.
+    compared_revision: u64,
+    differs: bool,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -177,6 +190,12 @@ impl CellStatus {
                 keys: it.keys,
                 bytes: it.bytes,
                 quota_bytes: it.quota_bytes,
+            }),
+            etcd_move: newest.etcd_move.as_ref().map(|it| EtcdMove {
+                state: it.state.clone(),
+                lag: it.lag,
+                compared_revision: it.compared_revision,
+                differs: it.differs,
             }),
         }
     }

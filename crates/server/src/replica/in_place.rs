@@ -58,6 +58,7 @@ impl InPlace {
         services.sources.warnings = Warnings::default();
         // For mirrors.
         services.dialer.transport = Arc::clone(&transport);
+        services.dialer.fence_password = Some("simulated");
         let cell = Cell::start(cell_config(&config), world).await?;
         let listener = listen(transport.as_ref(), &config.clients_listen).await?;
         let reports = services.sources.backups.clone();

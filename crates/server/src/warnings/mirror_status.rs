@@ -13,6 +13,9 @@ pub(crate) const TOPIC: &str = "mirror";
 pub(crate) const ROLLED_BACK: &str = "another cell has seen changes that this cell has lost, so its disks were rolled back: \
     it grants no locks for two minutes after its start, until all former holders have given up";
 
+const LONG_LEASES: &str = "etcd's locks wait until the longest lease that one has had is over, because they may have holders from before \
+    a restore, a rollback or a promotion: if all of those have stopped, run `bramah cell resume --forget-leases`";
+
 /// A mirror that works is confirmed every second.
 const MAX_AGE_MS: u64 = 30_000;
 
@@ -67,6 +70,7 @@ pub(crate) fn warnings(state: &State) -> BTreeSet<String> {
         .chain(rivals)
         .chain(awaited)
         .chain(state.rollback_delay().map(|_| ROLLED_BACK.to_owned()))
+        .chain(state.awaits_long_leases().then(|| LONG_LEASES.to_owned()))
         .collect()
 }
 

@@ -8,7 +8,7 @@ use bramah_wire::v1::EtcdMove;
 pub(crate) const TOPIC: &str = "move";
 
 /// The states that users see.
-pub(crate) const STATES: [&str; 9] = [
+pub(crate) const STATES: [&str; 10] = [
     "copying",
     "following",
     "switching",
@@ -18,6 +18,7 @@ pub(crate) const STATES: [&str; 9] = [
     "restored",
     "discarded",
     "unfenced",
+    "returning",
 ];
 
 pub(crate) fn of(state: &State) -> Option<EtcdMove> {
@@ -32,6 +33,7 @@ pub(crate) fn of(state: &State) -> Option<EtcdMove> {
         restored,
         discarded,
         unfenced,
+        returning,
     ] = STATES;
     let name = match link.phase {
         Phase::Copying => copying,
@@ -43,6 +45,7 @@ pub(crate) fn of(state: &State) -> Option<EtcdMove> {
         Phase::Restored => restored,
         Phase::Discarded => discarded,
         Phase::Unfenced => unfenced,
+        Phase::Returning => returning,
     };
     let problem = match link.phase {
         Phase::Alone => format!("etcd is no standby any more, because {}: the way back is a snapshot", link.why),

@@ -16,6 +16,7 @@ mod curious_caller;
 mod damage_everywhere;
 mod damaged_snapshot;
 mod dead_cell;
+mod live_move;
 mod dead_voter;
 mod delay;
 mod disasters;
@@ -83,7 +84,11 @@ pub const BESIDES: [(&str, &str); 7] = [
 /// All faults.
 pub fn all() -> Vec<Box<dyn Fault>> {
     let of_one_cell = brief().into_iter().chain(lasting::all()).chain(disasters::all());
-    of_one_cell.chain([Box::new(dead_cell::DeadCell) as _]).chain(regions::all()).collect()
+    of_one_cell
+        .chain([Box::new(dead_cell::DeadCell) as _])
+        .chain(regions::all())
+        .chain([Box::new(live_move::LiveMove) as _])
+        .collect()
 }
 
 /// The faults of a storm with several cells. The others need the clients or the membership of a single one.
@@ -104,6 +109,12 @@ fn of_several_cells() -> Vec<Box<dyn Fault>> {
         Box::new(power_cut::PowerCut),
         Box::new(reset_connections::ResetConnections),
     ]
+}
+
+/// The faults of a storm with a live move.
+fn of_move() -> Vec<Box<dyn Fault>> {
+    let of_cells = of_several_cells().into_iter().filter(|fault| fault.name() != crate::storm::DEAD_CELL);
+    of_cells.chain([Box::new(live_move::LiveMove) as _]).collect()
 }
 
 /// The faults that last for seconds, and strike while the applications work.

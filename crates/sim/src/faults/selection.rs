@@ -6,11 +6,11 @@ use bramah_machine::planted::Bug;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{Fault, all, brief, disasters, lasting, of_caches, of_cell, of_several_cells, regions};
-use crate::storm::{DEAD_CELL, Plan, RANDOM_PRIORITIES, Report, Storm, UnknownFault};
+use super::{Fault, all, brief, disasters, lasting, of_caches, of_cell, of_move, of_several_cells, regions};
+use crate::storm::{DEAD_CELL, LIVE_MOVE, Plan, RANDOM_PRIORITIES, Report, Storm, UnknownFault};
 
 impl Plan {
-    /// Selects the faults: names separated by commas, `all` (the brief ones), `caches`, `cells`, `regions`, `disasters`, `lasting` or
+    /// Selects the faults: names separated by commas, `all` (the brief ones), `caches`, `cells`, `regions`, `move`, `disasters`, `lasting` or
     /// `none`.
     ///
     /// # Errors
@@ -23,6 +23,7 @@ impl Plan {
             "lasting" => names_of(&lasting::all()),
             "cells" => names_of(&of_several_cells()),
             "regions" => of_regions(),
+            "move" => names_of(&of_move()),
             "disasters" => names_of(&disasters::all()),
             "caches" => names_of(&of_caches()),
             _ => {
@@ -93,6 +94,7 @@ impl Plan {
             Bug::PromotionKeepsNumbers | Bug::PromotionGrantsLocks => &["planned switch", "lost region"],
             Bug::RestoreResumesMirrors | Bug::RestoreUnfenced => &["restored standby"],
             Bug::RollbackGrantsLocks => &["rolled-back standby"],
+            Bug::SwitchUnfenced => &[LIVE_MOVE, "crash"],
             _ => return,
         };
         self.faults = faults.iter().map(|name| (*name).to_owned()).collect();
@@ -127,7 +129,7 @@ impl Plan {
         // None of the seeds that failed before these faults existed has one of these remainders.
         match seed % 48 {
             29 | 40 => chosen.push(RANDOM_PRIORITIES.to_owned()),
-            21 | 25 | 33 | 37 | 41 => chosen = names_of(&of_several_cells()),
+            21 | 25 | 33 | 37 => chosen = names_of(&of_several_cells()),
             15 | 39 => chosen.push("false alarms".to_owned()),
             9 => chosen.push("short outages".to_owned()),
             27 => chosen.push("slow renewals".to_owned()),
@@ -135,6 +137,7 @@ impl Plan {
             38 | 42 | 44 => chosen.extend(ended_session),
             32 | 47 => chosen = names_of(&disasters::all()),
             13 | 19 => chosen = of_regions(),
+            41 => chosen = names_of(&of_move()),
             45 => chosen.push("preferred leader".to_owned()),
             6 | 18 => chosen.extend(moving_traffic),
             _ => {}
@@ -162,7 +165,10 @@ impl Storm {
         };
         let [faults, cache_faults, lasting_faults, cell_faults, disasters] =
             [of_cell(), of_caches(), lasting::all(), of_several_cells(), disasters::all()].map(chosen);
-        let [incidents, brief] = [regions::all(), regions::brief()].map(chosen);
+        let [incidents, brief, move_faults] = [regions::all(), regions::brief(), of_move()].map(chosen);
+        if plan.leader_crashes == 0 && plan.faults.iter().any(|name| name == LIVE_MOVE) {
+            return Self::run_move(plan, &move_faults);
+        }
         if plan.leader_crashes == 0 && !incidents.is_empty() {
             return Self::run_regions(plan, &incidents, brief);
         }

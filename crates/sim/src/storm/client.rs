@@ -61,7 +61,7 @@ impl Application {
         working.spawn(locks::transfer(self.clone(), client.clone(), seed(CONTENDERS + 1)));
         working.spawn(caller::count(self.clone(), seed(CONTENDERS + 2)));
         if self.uses_keyspace {
-            others.spawn(keyspace::work(self.clone(), seed(CONTENDERS + 3)));
+            others.spawn(keyspace::work(self.clone(), seed(CONTENDERS + 3), true));
             others.spawn(keyspace::watch(self.clone(), seed(CONTENDERS + 4)));
             others.spawn(keyspace::hold_leases(self.clone(), seed(CONTENDERS + 5)));
         }

@@ -65,7 +65,7 @@ use crate::check::digests;
 use crate::engine::{Engine, HostId, Pace, network::Link};
 use crate::history::Recorder;
 use application::Application;
-pub(crate) use cells::{DEAD_CELL, Incident};
+pub(crate) use cells::{DEAD_CELL, Incident, LIVE_MOVE};
 pub(crate) use disasters::Loss;
 pub use fault::Fault;
 use journal::Journal;

@@ -161,7 +161,7 @@ fn rules(storm: &Storm) -> sessions::Rules {
 
 /// A lease of the keyspace follows the clock of the leader, with no margin. So it may end early only in a storm in which
 /// clocks run up to 10 % fast.
-fn lease_rules(storm: &Storm) -> sessions::Rules {
+pub(super) fn lease_rules(storm: &Storm) -> sessions::Rules {
     let has_drift = storm.fired.contains_key("clock rate");
     sessions::Rules { drift_ppm: if has_drift { 100_000 } else { 0 }, ..rules(storm) }
 }

@@ -203,6 +203,14 @@ fn clients_run_through_all_incidents_of_two_regions() {
     }
 }
 
+/// Guarantee V-6.
+#[test]
+fn clients_run_through_the_switches_of_a_move_from_etcd() {
+    let report = storm(1, &[&SHORT_AND_NEAR[..], &["--faults", "move"]].concat());
+    assert!(anomalies(&report).is_empty(), "{:?}", anomalies(&report));
+    assert!(report["faults"]["switches"].as_u64() > Some(2), "{report}");
+}
+
 #[test]
 fn a_handle_whose_number_a_rollback_gives_out_again_loses_its_lock() {
     if !is_full() {

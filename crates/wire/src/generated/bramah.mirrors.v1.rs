@@ -163,7 +163,7 @@ pub struct ChangeRequest {
     pub target: ::core::option::Option<Scope>,
     #[prost(message, optional, tag = "4")]
     pub source: ::core::option::Option<Source>,
-    /// For PROMOTE and TAKE_OVER: how long the subtree grants no locks. Absent: two minutes.
+    /// For PROMOTE and TAKE_OVER: how long the data grants no locks. Absent: two minutes.
     #[prost(uint64, optional, tag = "5")]
     pub lock_delay_ms: ::core::option::Option<u64>,
     /// For IDENTIFY.
@@ -216,6 +216,8 @@ pub mod change_request {
         LiftFence = 14,
         /// Another cell tells what it holds of the cell that `source` names. The caller needs no right to change the members.
         Declare = 15,
+        /// Ends the waits of etcd's locks for the leases of earlier histories. It needs no target.
+        ForgetLeases = 16,
     }
     impl Verb {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -240,6 +242,7 @@ pub mod change_request {
                 Self::Rejoin => "REJOIN",
                 Self::LiftFence => "LIFT_FENCE",
                 Self::Declare => "DECLARE",
+                Self::ForgetLeases => "FORGET_LEASES",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -261,6 +264,7 @@ pub mod change_request {
                 "REJOIN" => Some(Self::Rejoin),
                 "LIFT_FENCE" => Some(Self::LiftFence),
                 "DECLARE" => Some(Self::Declare),
+                "FORGET_LEASES" => Some(Self::ForgetLeases),
                 _ => None,
             }
         }
@@ -292,6 +296,9 @@ pub struct Progress {
     pub revision: u64,
     #[prost(uint64, tag = "4")]
     pub key_revision: u64,
+    /// The longest time to live that a lock of etcd has had, in seconds.
+    #[prost(int64, tag = "5")]
+    pub lock_ttl: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Holding {

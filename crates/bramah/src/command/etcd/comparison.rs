@@ -28,7 +28,7 @@ impl Comparison {
         shared: &Shared,
         args: &ImportArgs,
         revision: i64,
-        was_bumped: bool,
+        incomparable: Option<&str>,
     ) -> Comparison {
         let of_cell = hash_of_cell(shared, args, revision).await.map_err(|failure| failure.message);
         let hash = of_cell.as_ref().map(|response| response.hash).map_err(String::clone);
@@ -38,7 +38,7 @@ impl Comparison {
         };
         // The first connection and its token may have ended during a long import.
         let reached = async {
-            let etcd = source::connect(shared, args, url).await?;
+            let etcd = source::connect(shared, &args.access, url).await?;
             source::revision(&etcd).await.map(|now| (etcd, now))
         };
         let (etcd, now) = match reached.await {
@@ -52,7 +52,7 @@ impl Comparison {
             }
         };
         let etcd_hash = match (hash_of(&etcd, revision).await, of_cell) {
-            _ if was_bumped => Err("etcd's hash also covers the marker left by --bump-revision".to_owned()),
+            _ if incomparable.is_some() => Err(incomparable.unwrap_or_default().to_owned()),
             (Err(status), _) => Err(etcd.failure(&status).message),
             (Ok(theirs), Ok(ours)) if theirs.compact_revision.max(0) != ours.compact_revision.max(0) => {
                 Err("one side has been compacted since".to_owned())
@@ -77,7 +77,7 @@ async fn hash_of_cell(
     let mut hash = hash_of(&cell, revision).await;
     if hash.as_ref().is_err_and(is_denied) {
         // The users of etcd are now those of the cell.
-        cell = cell.signed_in(&source::user(args)).await?;
+        cell = cell.signed_in(&source::user(&args.access)).await?;
         hash = hash_of(&cell, revision).await;
     }
     hash.map_err(|status| match is_denied(&status) {

@@ -12,7 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::comparison::Comparison;
 use super::connection::{Connection, is_denied};
-use super::{losses, source};
+use super::{losses, paged, source};
 use crate::cli::{ImportArgs, Shared};
 use crate::numbers::{with_noun, with_separators};
 use crate::output::{Exit, Failure, Printer};
@@ -26,6 +26,46 @@ struct Counts {
     roles: u64,
 }
 
+/// What an import reads.
+enum Contents {
+    Snapshot(Box<Reader<File>>),
+    Pages(std::vec::IntoIter<Record>, Totals),
+}
+
+impl Contents {
+    fn of_file(file: File, name: &str) -> Result<Contents, Failure> {
+        Ok(Contents::Snapshot(Box::new(Reader::open(file).map_err(|error| unreadable(name, &error))?)))
+    }
+
+    fn totals(&self) -> Totals {
+        match self {
+            Contents::Snapshot(reader) => reader.totals(),
+            Contents::Pages(_, totals) => *totals,
+        }
+    }
+
+    /// Why `HashKV` must differ.
+    fn incomparable(&self) -> Option<&'static str> {
+        match self {
+            Contents::Snapshot(reader) => {
+                reader.was_bumped().then_some("etcd's hash also covers the marker left by --bump-revision")
+            }
+            Contents::Pages(..) => Some("the source makes no snapshots, so only its present keys were read"),
+        }
+    }
+}
+
+impl Iterator for Contents {
+    type Item = Result<Record, snapshot::Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        match self {
+            Contents::Snapshot(reader) => reader.next(),
+            Contents::Pages(records, _) => records.next().map(Ok),
+        }
+    }
+}
+
 /// One attempt to fill the keyspace.
 struct Import {
     cell: Connection,
@@ -34,7 +74,7 @@ struct Import {
 
 pub(super) async fn run(shared: &Shared, args: &ImportArgs) -> Result<(), Failure> {
     let Some(url) = args.from.as_ref().filter(|_| args.fence) else { return import(shared, args).await };
-    let etcd = source::connect(shared, args, url).await?;
+    let etcd = source::connect(shared, &args.access, url).await?;
     Import::begin(shared).await?.send(ImportStep::Abandon).await?;
     source::set_alarm(&etcd, AlarmAction::Activate).await?;
     eprintln!(
@@ -46,38 +86,53 @@ pub(super) async fn run(shared: &Shared, args: &ImportArgs) -> Result<(), Failur
 /// Fills the keyspace from a running etcd, and returns the revision.
 pub(super) async fn copy(shared: &Shared, etcd: &Connection) -> Result<i64, Failure> {
     let name = "the snapshot of etcd";
-    let mut reader = Reader::open(source::download(etcd).await?).map_err(|error| unreadable(name, &error))?;
+    let file = source::download(etcd)
+        .await?
+        .ok_or_else(|| Failure::refused("a live move needs a snapshot, and the source makes none"))?;
+    let mut reader = Contents::of_file(file, name)?;
     Import::begin(shared).await?.complete(shared, &mut reader, name).await?;
     Ok(reader.totals().revision)
 }
 
 async fn import(shared: &Shared, args: &ImportArgs) -> Result<(), Failure> {
     let mut lost = Vec::new();
-    let (file, name) = match (&args.from, &args.file) {
+    let (mut reader, name) = match (&args.from, &args.file) {
         (Some(url), _) => {
-            let etcd = source::connect(shared, args, url).await?;
-            lost = losses::of_limits(&etcd, &Connection::to_cell(shared).await?).await;
+            let etcd = source::connect(shared, &args.access, url).await?;
+            lost = losses::of_limits(shared, &args.access, url).await?;
             // A cell that would refuse the import says so before etcd has sent gigabytes.
             let trial = Import::begin(shared).await?;
             trial.send(ImportStep::Abandon).await?;
-            (source::download(&etcd).await?, format!("the snapshot from {}", url.address))
+            let name = format!("the snapshot from {}", url.address);
+            match source::download(&etcd).await? {
+                Some(file) => (Contents::of_file(file, &name)?, name),
+                None => {
+                    let (records, totals) = paged::read(&etcd).await?;
+                    (Contents::Pages(records.into_iter(), totals), format!("the keys from {}", url.address))
+                }
+            }
         }
         (None, Some(path)) => {
             let name = path.display().to_string();
-            (File::open(path).map_err(|error| unreadable(&name, &error.into()))?, name)
+            (
+                Contents::of_file(
+                    File::open(path).map_err(|error| unreadable(&name, &error.into()))?,
+                    &name,
+                )?,
+                name,
+            )
         }
         (None, None) => return Err(Failure::usage("give --from or --file")),
     };
-    let mut reader = Reader::open(file).map_err(|error| unreadable(&name, &error))?;
     let counts = Import::begin(shared).await?.complete(shared, &mut reader, &name).await?;
     let totals = reader.totals();
-    let compared = Comparison::make(shared, args, totals.revision, reader.was_bumped());
+    let compared = Comparison::make(shared, args, totals.revision, reader.incomparable());
     let comparison = tokio::select! {
         comparison = compared => comparison,
         () = interrupted() => return Err(Failure::refused("the import is complete, but was not compared with etcd")),
     };
     if let Some(url) = &args.from {
-        lost.extend(losses::of_protections(shared, args, url).await);
+        lost.extend(losses::of_protections(shared, &args.access, url).await);
     }
     report(shared, &counts, totals, &comparison, &lost)
 }
@@ -89,12 +144,7 @@ impl Import {
     }
 
     /// Sends all records and opens the keyspace, or leaves it empty.
-    async fn complete(
-        self,
-        shared: &Shared,
-        reader: &mut Reader<File>,
-        name: &str,
-    ) -> Result<Counts, Failure> {
+    async fn complete(self, shared: &Shared, reader: &mut Contents, name: &str) -> Result<Counts, Failure> {
         let added = tokio::select! {
             added = self.add(reader, name) => added,
             () = interrupted() => Err(Failure::refused("the import was interrupted")),
@@ -113,7 +163,7 @@ impl Import {
         }
     }
 
-    async fn add(&self, reader: &mut Reader<File>, name: &str) -> Result<Counts, Failure> {
+    async fn add(&self, reader: &mut Contents, name: &str) -> Result<Counts, Failure> {
         let mut counts = Counts::default();
         for batch in Batches::up_to(losses::MAX_REQUEST_BYTES, reader) {
             let batch = batch.map_err(|error| unreadable(name, &error))?;

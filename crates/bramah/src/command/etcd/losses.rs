@@ -6,9 +6,11 @@ use bramah_etcd::methods::{RANGE, STATUS, TXN};
 use bramah_etcd::pb;
 
 use super::connection::Connection;
-use crate::cli::{ClientTls, EtcdUrl, ImportArgs, Shared};
+use super::source;
+use crate::cli::{ClientTls, EtcdAccess, EtcdUrl, Shared};
 use crate::command::connect::tls_settings;
 use crate::command::status::bytes;
+use crate::output::Failure;
 
 /// The highest limits that a cell can have.
 pub(super) const MAX_REQUEST_BYTES: usize = 10 << 20;
@@ -18,13 +20,22 @@ const MAX_TXN_OPS: usize = 65_536;
 const OVERHEAD_BYTES: usize = 512 << 10;
 
 /// A sentence for each loss, with the setting that prevents it.
-pub(super) async fn of_limits(etcd: &Connection, cell: &Connection) -> Vec<String> {
+/// The probes have connections of their own, because a request that is too large may leave one unusable.
+pub(super) async fn of_limits(
+    shared: &Shared,
+    args: &EtcdAccess,
+    url: &EtcdUrl,
+) -> Result<Vec<String>, Failure> {
+    let (etcd, cell) = (&source::connect(shared, args, url).await?, &Connection::to_cell(shared).await?);
     let mut losses = Vec::new();
     if let Some((theirs, ours)) = more(quota(etcd).await, quota(cell).await) {
         let (shown, ours) = (bytes(theirs as u64), bytes(ours as u64));
         losses.push(format!(
             "etcd may hold {shown}, and the cell {ours}: give the replicas more memory or, if / has a quota, run `bramah quota set / --bytes {theirs}`"
         ));
+    }
+    if let Some((theirs, ours)) = more(txn_limit(etcd).await, txn_limit(cell).await) {
+        losses.push(format!("etcd accepts {theirs} operations in a transaction, and the cell {ours}: set `etcd.max_txn_ops` to {theirs}"));
     }
     if let Some((theirs, ours)) = more(request_limit(etcd).await, request_limit(cell).await) {
         let setting = theirs.min(MAX_REQUEST_BYTES);
@@ -36,16 +47,13 @@ pub(super) async fn of_limits(etcd: &Connection, cell: &Connection) -> Vec<Strin
         let ours = bytes(ours as u64);
         losses.push(format!("etcd accepts requests of {theirs}, and the cell of {ours}: set `etcd.max_request_bytes` to {setting}"));
     }
-    if let Some((theirs, ours)) = more(txn_limit(etcd).await, txn_limit(cell).await) {
-        losses.push(format!("etcd accepts {theirs} operations in a transaction, and the cell {ours}: set `etcd.max_txn_ops` to {theirs}"));
-    }
-    losses
+    Ok(losses)
 }
 
 /// The same for protections, which the import itself may bring along.
-pub(super) async fn of_protections(shared: &Shared, args: &ImportArgs, url: &EtcdUrl) -> Vec<String> {
+pub(super) async fn of_protections(shared: &Shared, args: &EtcdAccess, url: &EtcdUrl) -> Vec<String> {
     let (mut losses, has_tls) = (Vec::new(), tls_settings(&shared.tls).is_some());
-    if (url.https || args.from_ca_file.is_some() || args.from_cert_file.is_some()) && !has_tls {
+    if source::has_tls(args, url) && !has_tls {
         losses.push("etcd uses TLS, but the cell uses plain text: set `tls.cert` and `tls.ca`".to_owned());
     }
     let anonymous = ClientTls { cert_file: None, cert_key_file: None, https: has_tls, ..shared.tls.clone() };

@@ -3,6 +3,7 @@
 mod connection;
 mod keys;
 mod copy;
+mod paged;
 mod source;
 mod comparison;
 mod losses;
@@ -23,7 +24,7 @@ pub async fn run(shared: &Shared, command: EtcdCommand) -> Result<(), Failure> {
         EtcdCommand::Ls { prefix, long, limit, user } => keys::ls(shared, &user, &prefix, long, limit).await,
         EtcdCommand::Get { key, revision, user } => keys::get(shared, &user, &key, revision).await,
         EtcdCommand::Import(args) => import::run(shared, &args).await,
-        EtcdCommand::Follow(source) => moving::follow(shared, &source.from.clone(), &source.into()).await,
+        EtcdCommand::Follow(source) => moving::follow(shared, &source.from, &source.access).await,
         EtcdCommand::Switch { back: true, user, .. } => moving::order(shared, &user, Order::SwitchBack).await,
         EtcdCommand::Switch { force, user, .. } => {
             moving::order(shared, &user, Order::Switch { force }).await
@@ -31,6 +32,8 @@ pub async fn run(shared: &Shared, command: EtcdCommand) -> Result<(), Failure> {
         EtcdCommand::Finish { discard, user } => {
             moving::order(shared, &user, Order::Finish { discard }).await
         }
-        EtcdCommand::Unfence(source) => moving::unfence(shared, &source.from.clone(), &source.into()).await,
+        EtcdCommand::Unfence { source, force } => {
+            moving::unfence(shared, &source.from, &source.access, force).await
+        }
     }
 }

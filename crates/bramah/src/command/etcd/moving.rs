@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_etcd::methods::{IMPORT, MEMBER_LIST};
-use bramah_etcd::moving::{Order, Upstream, fence};
+use bramah_etcd::moving::{Order, Upstream, fence, is_used_by_cell};
 use bramah_etcd::pb;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::connection::{Connection, is_denied, read_secret, transport};
 use super::status::{move_json, newest};
 use super::{import, losses, source};
-use crate::cli::{EtcdUrl, EtcdUser, ImportArgs, Shared};
+use crate::cli::{EtcdAccess, EtcdUrl, EtcdUser, Shared};
 use crate::numbers::with_separators;
 use crate::output::{Exit, Failure, Printer};
 
@@ -23,7 +23,7 @@ const CHECKING_LIMIT: Duration = Duration::from_secs(150);
 const SWITCH_LIMIT: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-pub(super) async fn follow(shared: &Shared, url: &EtcdUrl, args: &ImportArgs) -> Result<(), Failure> {
+pub(super) async fn follow(shared: &Shared, url: &EtcdUrl, args: &EtcdAccess) -> Result<(), Failure> {
     let etcd = source::connect(shared, args, url).await?;
     let addresses = members(&etcd, args, url).await?;
     let printer = Printer { json: shared.is_json() };
@@ -34,7 +34,7 @@ pub(super) async fn follow(shared: &Shared, url: &EtcdUrl, args: &ImportArgs) ->
     {
         return printer.answer("the cell follows this etcd already", move_json(&moving));
     }
-    let mut lost = losses::of_limits(&etcd, &Connection::to_cell(shared).await?).await;
+    let mut lost = losses::of_limits(shared, args, url).await?;
     send(shared, &EtcdUser::default(), &Order::Follow { addresses: addresses.clone() }).await?;
     let revision = import::copy(shared, &etcd).await?;
     lost.extend(losses::of_protections(shared, args, url).await);
@@ -54,15 +54,12 @@ pub(super) async fn follow(shared: &Shared, url: &EtcdUrl, args: &ImportArgs) ->
 }
 
 /// The given member, and the first client URL of each other voter.
-async fn members(etcd: &Connection, args: &ImportArgs, url: &EtcdUrl) -> Result<Vec<String>, Failure> {
+async fn members(etcd: &Connection, args: &EtcdAccess, url: &EtcdUrl) -> Result<Vec<String>, Failure> {
     let list = etcd
         .call(MEMBER_LIST, &pb::MemberListRequest::default())
         .await
         .map_err(|status| etcd.failure(&status))?;
-    let (given, has_tls) = (
-        list.header.unwrap_or_default().member_id,
-        url.https || args.from_ca_file.is_some() || args.from_cert_file.is_some(),
-    );
+    let (given, has_tls) = (list.header.unwrap_or_default().member_id, source::has_tls(args, url));
     let scheme = if has_tls { "https://" } else { "http://" };
     let others = list.members.iter().filter(|member| member.id != given && !member.is_learner);
     let others =
@@ -115,7 +112,7 @@ pub(super) async fn order(shared: &Shared, user: &EtcdUser, order: Order) -> Res
         let seen = newest(shared).await.map(|status| status.etcd_move.unwrap_or_default());
         match seen {
             Ok(moving) if moving.state == wanted => return printer.answer(done, move_json(&moving)),
-            Ok(moving) if !moving.state.starts_with("switching") => {
+            Ok(moving) if !moving.state.starts_with("switching") && moving.state != "returning" => {
                 let why = [moving.given_up, moving.problem].into_iter().find(|it| !it.is_empty());
                 return Err(Failure::refused(format!(
                     "the switch was given up: {}",
@@ -132,12 +129,22 @@ pub(super) async fn order(shared: &Shared, user: &EtcdUser, order: Order) -> Res
     }
 }
 
-pub(super) async fn unfence(shared: &Shared, url: &EtcdUrl, args: &ImportArgs) -> Result<(), Failure> {
+pub(super) async fn unfence(
+    shared: &Shared,
+    url: &EtcdUrl,
+    args: &EtcdAccess,
+    force: bool,
+) -> Result<(), Failure> {
     let connection = source::connect(shared, args, url).await?;
     let password = args.from_password_file.as_deref().map(read_secret).transpose()?;
     let login = args.from_user.clone().zip(password.map(|it| it.trim().to_owned()));
-    let etcd =
-        Upstream::new(Arc::new(transport(&source::tls(args, url))?), vec![url.address.clone()], vec![login]);
+    let members = members(&connection, args, url).await.unwrap_or_else(|_| vec![url.address.clone()]);
+    let members = members.iter().map(|it| it.trim_start_matches("https://").to_owned()).collect();
+    let etcd = Upstream::new(Arc::new(transport(&source::tls(args, url))?), members, vec![login]);
+    if !force && is_used_by_cell(&etcd, source::has_tls(args, url)).await {
+        return Err(Failure::refused("a cell still uses this etcd, so both sides could accept writes")
+            .with_next("run `bramah etcd switch --back`, or stop all replicas of the cell; give --force if it only follows"));
+    }
     let is_complete =
         fence::lift(&etcd, None, || async { Ok(()) }).await.map_err(|status| match is_denied(&status) {
             true => connection.failure(&status).with_next(

@@ -8,17 +8,17 @@ use bramah_etcd::pb::alarm_request::AlarmAction;
 use bramah_etcd::{Code, Status, pb};
 
 use super::connection::{Connection, is_denied, within};
-use crate::cli::{ClientTls, EtcdUrl, EtcdUser, ImportArgs, Shared};
+use crate::cli::{ClientTls, EtcdAccess, EtcdUrl, EtcdUser, Shared};
 use crate::output::Failure;
 
 /// The SHA-256 that follows the bytes that etcd announces.
 const SHA_BYTES: u64 = 32;
 
-pub(super) fn user(args: &ImportArgs) -> EtcdUser {
+pub(super) fn user(args: &EtcdAccess) -> EtcdUser {
     EtcdUser { user: args.from_user.clone(), password_file: args.from_password_file.clone() }
 }
 
-pub(super) fn tls(args: &ImportArgs, url: &EtcdUrl) -> ClientTls {
+pub(super) fn tls(args: &EtcdAccess, url: &EtcdUrl) -> ClientTls {
     ClientTls {
         ca_file: args.from_ca_file.clone(),
         cert_file: args.from_cert_file.clone(),
@@ -28,9 +28,13 @@ pub(super) fn tls(args: &ImportArgs, url: &EtcdUrl) -> ClientTls {
     }
 }
 
+pub(super) fn has_tls(args: &EtcdAccess, url: &EtcdUrl) -> bool {
+    url.https || args.from_ca_file.is_some() || args.from_cert_file.is_some()
+}
+
 pub(super) async fn connect(
     shared: &Shared,
-    args: &ImportArgs,
+    args: &EtcdAccess,
     url: &EtcdUrl,
 ) -> Result<Connection, Failure> {
     let etcd =
@@ -58,8 +62,8 @@ pub(super) async fn set_alarm(etcd: &Connection, action: AlarmAction) -> Result<
     raised.await.map(drop).map_err(|status| refused(etcd, &status))
 }
 
-/// Takes a snapshot into a file without a name, which disappears however the command ends.
-pub(super) async fn download(etcd: &Connection) -> Result<File, Failure> {
+/// Takes a snapshot into a file without a name, which disappears however the command ends. `None` if the server makes none.
+pub(super) async fn download(etcd: &Connection) -> Result<Option<File>, Failure> {
     // A member that lags behind, or has lost its cluster, would send what it has without a word.
     revision(etcd).await?;
     let refused = |status| refused(etcd, &status);
@@ -67,7 +71,12 @@ pub(super) async fn download(etcd: &Connection) -> Result<File, Failure> {
     let mut pieces =
         within(etcd.limit, etcd.client.download(SNAPSHOT, &pb::Empty {})).await.map_err(refused)?;
     let mut expected = None;
-    while let Some(piece) = within(etcd.limit, pieces.next()).await.map_err(refused)? {
+    loop {
+        let piece = match within(etcd.limit, pieces.next()).await {
+            Err(status) if is_unsupported(&status) => return Ok(None),
+            piece => piece.map_err(refused)?,
+        };
+        let Some(piece) = piece else { break };
         let length = piece.blob.len() as u64;
         let left = expected.unwrap_or(piece.remaining_bytes.saturating_add(length + SHA_BYTES));
         expected = left.checked_sub(length).filter(|_| length > 0);
@@ -77,12 +86,17 @@ pub(super) async fn download(etcd: &Connection) -> Result<File, Failure> {
         file.write_all(&piece.blob).map_err(no_room)?;
     }
     match expected {
-        Some(0) => Ok(file),
+        Some(0) => Ok(Some(file)),
         _ => Err(refused(Status::of(Code::DataLoss, "its snapshot does not have the announced length"))),
     }
 }
 
-fn refused(etcd: &Connection, status: &Status) -> Failure {
+/// kine says so in the text only.
+pub(super) fn is_unsupported(status: &Status) -> bool {
+    status.code == Code::Unimplemented || status.message.contains("not supported")
+}
+
+pub(super) fn refused(etcd: &Connection, status: &Status) -> Failure {
     let failure = etcd.failure(status);
     match is_denied(status) {
         true => failure.with_next("give a user with the root role: --from-user and --from-password-file"),

@@ -243,8 +243,8 @@ fn a_cell_that_is_shown_its_rollback_grants_no_lock_until_the_forgotten_ones_are
         restart(&mut pair.east);
         declare(&mut pair);
         let (session, handle) = contender(&mut pair.east, "/s/a");
-        call(&mut pair.east, Operation::Grant { id: 0xa, ttl: 1_000 }).unwrap();
         pass(&mut pair.east, 120_000);
+        call(&mut pair.east, Operation::Grant { id: 0xa, ttl: 120 }).unwrap();
         let disks = pair.east.state.clone();
         pair.east.acquire(session, handle).unwrap();
         pair.east.release(session, handle).unwrap();
@@ -418,4 +418,65 @@ fn a_lock_of_etcd_does_not_pass_to_its_waiter_before_the_declaration() {
         call(&mut pair.east, Operation::Upkeep { ends_leases: true, compacts_to: None }).unwrap();
         assert_eq!(pair.east.state.keyspace().store().get(b"k/a").is_none(), is_heard);
     }
+}
+
+/// Whether a contender with this time to live may put its key.
+fn may_contend(cell: &mut Cell, ttl: i64) -> bool {
+    call(cell, Operation::Grant { id: 0xb, ttl }).unwrap();
+    let is_put = call(cell, put("k/b", 0xb)).is_ok();
+    call(cell, Operation::Revoke(0xb)).unwrap();
+    is_put
+}
+
+/// Guarantees L-9, M-5 and I-4. The holder has taken its lock in the part of the history that is lost.
+#[test]
+fn the_locks_of_etcd_wait_for_the_longest_lease_that_one_has_had_and_for_their_own() {
+    let losses: [fn(Pair, crate::State) -> Cell; 3] = [
+        |mut pair, mut backup| {
+            backup.keep_commitments(&pair.east.state.commitments());
+            backup.delay_all_locks(None, 1);
+            restore(&mut pair, &backup, "trial");
+            pair.east
+        },
+        |mut pair, disks| {
+            let seen = pair.east.state.progress();
+            pair.east.state = disks;
+            restart(&mut pair.east);
+            declare_seen(&mut pair, &Principal::anonymous(), Some(seen)).unwrap();
+            pair.east
+        },
+        |mut pair, _| {
+            let note =
+                crate::mirror::NoteProgress { cell: "east".into(), progress: pair.east.state.progress() };
+            note.apply(&mut pair.west.state);
+            fail_over(&mut pair);
+            pair.west
+        },
+    ];
+    for lose in losses {
+        let mut pair = pair(keys("k/"), keys("k/"));
+        declare(&mut pair);
+        let early = pair.east.state.clone();
+        assert!(may_contend(&mut pair.east, 300));
+        let mut cell = lose(pair, early);
+        cell.state = reloaded(&cell.state);
+        for (ms, expected) in [(298_000, [false; 2]), (3_000, [true, false]), (300_000, [true; 2])] {
+            pass(&mut cell, ms);
+            assert_eq!(cell.state.awaits_long_leases(), !expected[0]);
+            assert_eq!([10, 600].map(|ttl| may_contend(&mut cell, ttl)), expected);
+        }
+        assert!(!may_contend(&mut cell, 86_400));
+        cell.run(MirrorCommand::new(0, tree("/"), Action::ForgetLeases).into()).unwrap();
+        assert!(may_contend(&mut cell, 86_400));
+    }
+}
+
+#[test]
+fn a_chosen_delay_of_a_promotion_holds_for_any_lease_and_only_for_its_prefix() {
+    let mut pair = pair(keys("k/"), keys("k/"));
+    pair.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms: Some(5_000), end: End::FailOver }).unwrap();
+    call(&mut pair.west, Operation::Grant { id: 0xc, ttl: 600 }).unwrap();
+    assert!(!may_contend(&mut pair.west, 2) && call(&mut pair.west, put("own/c", 0xc)).is_ok());
+    pass(&mut pair.west, 5_000);
+    assert!(may_contend(&mut pair.west, 600));
 }

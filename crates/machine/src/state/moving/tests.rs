@@ -128,3 +128,17 @@ fn large_deletions_are_repeated_as_a_range_or_a_revocation() {
         assert!(copy.store().versions().eq(store.versions()));
     }
 }
+
+/// Guarantee V-6.
+#[test]
+fn after_a_restart_of_all_replicas_the_cell_writes_only_once_it_has_seen_the_fence() {
+    let mut state = following();
+    [Phase::Preparing, Phase::Switching, Phase::Leading]
+        .into_iter()
+        .for_each(|it| assert!(enter(&mut state, it)));
+    for (id, after_restart) in [(1, false), (2, true)] {
+        state.begin_timeline(crate::timeline::BeginTimeline { id, after_restart });
+        assert_eq!(call(&mut state, put("a", 0)).is_err(), after_restart);
+    }
+    assert!(enter(&mut state, Phase::Leading) && call(&mut state, put("a", 0)).is_ok());
+}

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_cell::internal::Backoff;
 use bramah_etcd::methods::{RANGE, WATCH};
 use bramah_etcd::moving::{Upstream, fence};
 use bramah_etcd::pb::event::EventType;
@@ -18,10 +17,9 @@ use tokio::time::{Instant, sleep};
 
 use super::comparison::has_same_revision;
 use super::leases::LEASE_PAUSE;
-use super::record::{OVERTAKEN, PATIENCE, refusal};
+use super::record::{OVERTAKEN, Worked, refusal};
 use crate::etcd::linked::Connections;
 use crate::etcd::service::Etcd;
-use crate::front::LOOK_EVERY;
 
 /// Revisions share a log entry up to this size.
 const ENTRY_BYTES: u64 = 512 << 10;
@@ -39,20 +37,11 @@ type Revision = (i64, Vec<Change>, OwnedSemaphorePermit);
 impl Etcd {
     /// Runs for as long as it is polled.
     pub(super) async fn keep_copy(&self) {
-        let (mut backoff, mut worked) = (Backoff::up_to(LOOK_EVERY), Instant::now());
-        loop {
-            let Err(status) = self.copy(&mut worked).await;
-            if worked.elapsed() >= PATIENCE {
-                self.linked.forget(PATIENCE);
-                let _ = self.report(None, format!("the copy does not follow etcd: {status}")).await;
-            } else {
-                backoff.reset();
-            }
-            backoff.wait().await;
-        }
+        self.persist("the copy does not follow etcd", |worked| async move { self.copy(&worked).await.err() })
+            .await;
     }
 
-    async fn copy(&self, worked: &mut Instant) -> Result<Infallible, Status> {
+    async fn copy(&self, worked: &Worked) -> Result<Infallible, Status> {
         self.barrier().await?;
         let etcd = self.connections().await?;
         let (link, keyspace) = self.linked_keyspace()?;
@@ -138,7 +127,7 @@ impl Etcd {
     }
 
     /// Notices a watch that is silent, and copies what is in no event.
-    async fn supervise_copy(&self, etcd: &Connections, worked: &mut Instant) -> Result<Infallible, Status> {
+    async fn supervise_copy(&self, etcd: &Connections, worked: &Worked) -> Result<Infallible, Status> {
         let mut last = (self.revision(), Instant::now());
         loop {
             let ours = self.revision();
@@ -151,7 +140,7 @@ impl Etcd {
                 && self.link().map(|it| it.turn) == turn
             {
                 return Err(refusal(
-                    "etcd has a fence; unless another cell is in charge, run `bramah etcd unfence`",
+                    "etcd has a fence; unless another cell is in charge, run `bramah etcd unfence --force`",
                 ));
             }
             sleep(LEASE_PAUSE).await;
@@ -159,7 +148,7 @@ impl Etcd {
             let (reached, compacted) = (keyspace.store().revision(), keyspace.store().compacted());
             drop(keyspace);
             if reached >= theirs || reached > last.0 {
-                (last, *worked) = ((reached, Instant::now()), Instant::now());
+                (last, *worked.lock()) = ((reached, Instant::now()), Instant::now());
             } else if last.1.elapsed() < SILENCE_LIMIT {
                 continue;
             } else {

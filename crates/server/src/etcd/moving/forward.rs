@@ -8,14 +8,18 @@ use bramah_etcd::methods::{COMPACT, LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE,
 use bramah_etcd::moving::{Failed, Upstream};
 use bramah_etcd::{Code, Method, Status, pb};
 use bramah_machine::State;
-use bramah_machine::internal::moving::{Link, Phase};
-use bramah_machine::keyspace::{Applied, Branches, Error, Operation, Query, Reading, Reply, Txn};
+use bramah_machine::internal::moving::{Link, MoveStep, Phase};
+use bramah_machine::keyspace::{
+    Applied, Branches, Error, KeyRange, Operation, Query, Reading, Reply, Step, Txn,
+};
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::messages;
 use super::record::PATIENCE;
+use crate::admission::Charge;
 use crate::etcd::audit::Audited;
+use crate::etcd::door::MOVING;
 use crate::etcd::service::{Etcd, Handler};
 use crate::etcd::writer::CALL_LIMIT;
 use crate::front::LOOK_EVERY;
@@ -112,9 +116,17 @@ impl Etcd {
         result
     }
 
+    /// Holds a call until the phase is over.
+    async fn outwait(&self, link: &Link, passage: &Passage) -> Result<(), Status> {
+        timeout_at(passage.deadline, self.until_turn_ends(link.turn)).await.map_err(|_| MOVING)
+    }
+
     /// After a barrier: waits until the copy has all that etcd has acknowledged.
     pub(in crate::etcd) async fn catch_up_with_etcd(&self) -> Result<(), Status> {
         let (mut passage, ours) = (Passage::new(), self.revision());
+        if let Some(link) = self.link().filter(|link| link.phase == Phase::Returning) {
+            self.outwait(&link, &passage).await?;
+        }
         let Some(response) = self.pass_on_call((RANGE, &Upstream::any_read()), &mut passage).await? else {
             return Ok(());
         };
@@ -157,10 +169,17 @@ impl Etcd {
                 })
             }
             Operation::Txn(ref txn) => self.txn_at_etcd(txn, passage).await?,
-            Operation::Compact(revision) => self
-                .pass_on_call((COMPACT, &pb::CompactionRequest { revision, physical: false }), passage)
-                .await?
-                .map(done),
+            Operation::Compact(revision) => {
+                let request = pb::CompactionRequest { revision, physical: false };
+                let Some(response) = self.pass_on_call((COMPACT, &request), passage).await? else {
+                    return Ok(None);
+                };
+                // The copy serves reads too, and would learn of it only later.
+                let _ = timeout_at(passage.deadline, self.until_revision(revision)).await;
+                let aligned = self.note(MoveStep::Align { leases: Vec::new(), compacted: revision }).await;
+                aligned.ok().filter(|()| self.revision() >= revision).ok_or(Status::TIMED_OUT)?;
+                Some(done(response))
+            }
             Operation::Grant { id, ttl } => self
                 .pass_on_call((LEASE_GRANT, &pb::LeaseGrantRequest { id, ttl }), passage)
                 .await?
@@ -212,6 +231,7 @@ impl Handler {
                 Some(link) if link.phase.is_at_etcd() => {
                     // etcd sees only the identity of the cell.
                     self.permit(|access| operation.permit(&access)).await?;
+                    let _memory = self.reserve_response(operation).await?;
                     let Some(applied) = etcd.write_at_etcd(operation, passage).await? else { continue };
                     if let Some(audited) = Audited::of(&etcd.front.observer, &self.caller, operation) {
                         audited.report(&etcd.front.observer, &applied);
@@ -224,9 +244,8 @@ impl Handler {
                     }
                     return Ok(applied);
                 }
-                Some(link) if link.phase == Phase::Draining => {
-                    let ended = timeout_at(passage.deadline, etcd.until_turn_ends(link.turn)).await;
-                    ended.map_err(|_| unavailable("a switch is under way"))?;
+                Some(link) if matches!(link.phase, Phase::Draining | Phase::Returning) => {
+                    etcd.outwait(&link, passage).await?
                 }
                 link => match self.write_here(operation.clone()).await {
                     // A switch has overtaken it.
@@ -237,6 +256,34 @@ impl Handler {
                 },
             }
         }
+    }
+
+    /// Takes the memory for etcd's response to a write, which arrives in one piece. The copy tells how long it will be.
+    async fn reserve_response(&self, operation: &Operation) -> Result<Charge, Status> {
+        let asked = |step: &Step| match step {
+            Step::Read(query) if !query.count_only => Some((query.range.clone(), query.limit)),
+            Step::Delete(delete) if delete.returns_previous => Some((delete.range.clone(), 0)),
+            _ => None,
+        };
+        let ranges: Vec<(KeyRange, u64)> = match operation {
+            Operation::Step(step) => asked(step).into_iter().collect(),
+            Operation::Txn(txn) => txn.steps().filter_map(asked).collect(),
+            _ => Vec::new(),
+        };
+        let (is_short, store) =
+            (ranges.iter().all(|(range, _)| range.is_key()), self.etcd.linked_keyspace()?.1.store().clone());
+        let measure = move || {
+            let found = ranges.iter().flat_map(|(range, limit)| {
+                store.scan(range, store.revision()).flatten().take(if *limit == 0 {
+                    usize::MAX
+                } else {
+                    *limit as usize
+                })
+            });
+            found.map(|version| version.bytes()).sum::<u64>()
+        };
+        let bytes = if is_short { measure() } else { self.etcd.long(measure).await? };
+        Ok(self.caller.memory.take(bytes as usize).map_err(|_| Error::TooManyRequests)?)
     }
 
     /// etcd's response to a read. `None` if the cell is in charge, or if the response would be long: only the copy sends that within the

@@ -77,6 +77,9 @@ fn wrong_state(link: &Link) -> Status {
         }
         Phase::Following => "etcd is in charge; run `bramah etcd switch` first, or give --discard".to_owned(),
         Phase::Leading => "the cell is in charge; run `bramah etcd switch --back` first".to_owned(),
+        Phase::Returning => {
+            "the cell has restarted, and has not reached etcd yet; see `bramah etcd status`".to_owned()
+        }
         _ => "a switch is under way; see `bramah etcd status`".to_owned(),
     })
 }
@@ -122,7 +125,7 @@ impl Etcd {
     async fn switch(&self, link: &Link, force: bool) -> Result<(), Status> {
         match link.phase {
             Phase::Following => {}
-            Phase::Preparing | Phase::Switching | Phase::Leading => return Ok(()),
+            Phase::Preparing | Phase::Switching | Phase::Leading | Phase::Returning => return Ok(()),
             _ => return Err(wrong_state(link)),
         }
         let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
@@ -133,7 +136,13 @@ impl Etcd {
             ));
         }
         self.check_both_sides(link).await?;
-        let found = if force { Vec::new() } else { direct_clients(&etcd.outside, etcd.has_tls).await };
+        let mut found = if force { Vec::new() } else { direct_clients(&etcd.outside, etcd.has_tls).await };
+        // Without a password, root can only have been used with a certificate.
+        let has_certified_root =
+            auth.is_enabled() && auth.user(ROOT).is_ok_and(|root| root.password.is_none());
+        found.extend(
+            (has_certified_root && !force).then(|| "a certificate for root passes the fence".to_owned()),
+        );
         if !found.is_empty() {
             let found = found.join("; ");
             return Err(refusal(format_args!(
@@ -187,7 +196,7 @@ impl Etcd {
                 self.enter(link.turn, Phase::Discarded, "").await
             }
             (Phase::Discarded, false) => self.take_step(link.turn, MoveStep::End).await,
-            (Phase::Leading | Phase::Alone | Phase::Restored | Phase::Unfenced, false) => {
+            (Phase::Leading | Phase::Alone | Phase::Restored | Phase::Unfenced | Phase::Returning, false) => {
                 let has_fence =
                     timeout(CALL_LIMIT, async { fence::exists(&self.connections().await?.inside).await });
                 if has_fence.await == Ok(Ok(false)) {

@@ -3,19 +3,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_cell::internal::{propose_tagged, until_state};
+use bramah_cell::internal::{Backoff, propose_tagged, until_state};
+use bramah_etcd::moving::is_denial;
 use bramah_etcd::{Code, Status};
 use bramah_machine::internal::moving::{Link, Move, MoveStep, Phase};
 use bramah_machine::keyspace::Keyspace;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::etcd::failures;
 use crate::etcd::linked::Connections;
 use crate::etcd::service::Etcd;
 use crate::etcd::writer::CALL_LIMIT;
+use crate::front::LOOK_EVERY;
 
 /// Within this time, etcd replaces a member that has failed. Whatever takes longer is tried anew, or reported.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+
+/// When a duty last got on.
+pub(super) type Worked = Arc<Mutex<Instant>>;
 
 pub(super) const OVERTAKEN: Status = Status::of(Code::Aborted, "the move has gone on meanwhile");
 
@@ -23,7 +29,36 @@ pub(super) fn refusal(why: impl ToString) -> Status {
     Status::new(Code::FailedPrecondition, why)
 }
 
+/// A wrong password shows as a denial of the next login, which may be none at all.
+pub(super) fn explained(status: &Status) -> String {
+    match is_denial(status) {
+        true => format!(
+            "etcd refuses the passwords in the folder _etcd of the leader's `mirror_credentials` ({status})"
+        ),
+        false => status.to_string(),
+    }
+}
+
 impl Etcd {
+    /// Repeats a duty for ever. Its errors are reported once it has not got on for a while.
+    pub(super) async fn persist<F: Future<Output = Option<Status>>>(
+        &self,
+        trouble: &str,
+        duty: impl Fn(Worked) -> F,
+    ) {
+        let (mut backoff, worked) = (Backoff::up_to(LOOK_EVERY), Arc::new(Mutex::new(Instant::now())));
+        loop {
+            match duty(Arc::clone(&worked)).await.filter(|_| worked.lock().elapsed() >= PATIENCE) {
+                Some(status) => {
+                    self.linked.forget(PATIENCE);
+                    let _ = self.report(None, format!("{trouble}: {}", explained(&status))).await;
+                }
+                None => backoff.reset(),
+            }
+            backoff.wait().await;
+        }
+    }
+
     pub(super) fn link(&self) -> Option<Arc<Link>> {
         self.front.cell.read(|state| state.etcd_link().cloned())
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
-use bramah_cell::internal::{Backoff, until_state};
+use bramah_cell::internal::until_state;
 use bramah_etcd::methods::{COMPACT, LEASE_GRANT, LEASE_REVOKE, TXN};
 use bramah_etcd::moving::fence::{self, unless};
 use bramah_etcd::moving::{Failed, Upstream};
@@ -18,9 +18,8 @@ use tokio::time::{Instant, timeout};
 use super::comparison::has_same_revision;
 use super::leases::{self, AT_ONCE, LEASE_PAUSE};
 use super::messages;
-use super::record::{OVERTAKEN, PATIENCE};
+use super::record::{OVERTAKEN, PATIENCE, Worked};
 use crate::etcd::service::Etcd;
-use crate::front::LOOK_EVERY;
 
 /// How many revisions are taken from one view of the keyspace, which keeps memory.
 const PER_VIEW: i64 = 64;
@@ -58,22 +57,18 @@ struct Standby<'a> {
 impl Etcd {
     /// Runs for as long as it is polled.
     pub(super) async fn keep_standby(&self) {
-        let (mut backoff, mut worked) = (Backoff::up_to(LOOK_EVERY), Instant::now());
-        loop {
-            match (self.replay(&mut worked).await, self.link()) {
-                (Err(Stop::Ended(why)), Some(link)) => drop(self.enter(link.turn, Phase::Alone, why).await),
-                (Err(Stop::Unfenced), Some(link)) => drop(self.enter(link.turn, Phase::Unfenced, "").await),
-                (Err(Stop::Interrupted(status)), _) if worked.elapsed() >= PATIENCE => {
-                    self.linked.forget(PATIENCE);
-                    let _ = self.report(None, format!("the standby is not being updated: {status}")).await;
-                }
-                _ => backoff.reset(),
-            }
-            backoff.wait().await;
-        }
+        self.persist("the standby is not being updated", |worked| async move {
+            let (phase, why) = match self.replay(&worked).await {
+                Err(Stop::Interrupted(status)) => return Some(status),
+                Err(Stop::Ended(why)) => (Phase::Alone, why),
+                Err(Stop::Unfenced) => (Phase::Unfenced, String::new()),
+            };
+            self.enter(self.link()?.turn, phase, why).await.err()
+        })
+        .await;
     }
 
-    async fn replay(&self, worked: &mut Instant) -> Result<Infallible, Stop> {
+    async fn replay(&self, worked: &Worked) -> Result<Infallible, Stop> {
         self.barrier().await?;
         let etcd = self.connections().await?;
         let (revision, leases) = (self.revision_of_etcd(&etcd).await?, leases::ids(&etcd.inside).await?);
@@ -104,7 +99,7 @@ impl Etcd {
                 tidy_at = Instant::now() + LEASE_PAUSE;
             }
             drop(keyspace);
-            *worked = Instant::now();
+            *worked.lock() = Instant::now();
             let (reached, turn) = (standby.revision, Some(link.turn));
             let news = until_state(&self.front.cell, move |state| {
                 state.keyspace().store().revision() > reached || state.etcd_link().map(|it| it.turn) != turn
@@ -212,7 +207,9 @@ impl Standby<'_> {
             Ok((false, revision)) if revision >= self.revision => Err(OVERTAKEN.into()),
             Ok(_) => self.check_fence().await.and(Err(differs(self.revision))),
             Err(Failed::Refused(status))
-                if ![Error::LeaseNotFound, Error::TooManyRequests].map(Status::from).contains(&status) =>
+                if ![Error::LeaseNotFound, Error::TooManyRequests, Error::NoSpace]
+                    .map(Status::from)
+                    .contains(&status) =>
             {
                 Err(Stop::Ended(format!("etcd refuses the revision {}: {status}", self.revision)))
             }

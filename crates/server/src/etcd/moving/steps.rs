@@ -7,12 +7,13 @@ use std::time::Duration;
 use bramah_cell::internal::{Backoff, until_state, while_leading};
 use bramah_etcd::Status;
 use bramah_etcd::moving::fence;
-use bramah_machine::State;
 use bramah_machine::internal::moving::{Link, MoveStep, Phase};
+use bramah_machine::planted::{self, Bug};
+use bramah_machine::{Command, Identity, Request, State};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::leases;
-use super::record::{PATIENCE, refusal};
+use super::record::{PATIENCE, explained, refusal};
 use crate::etcd::service::Etcd;
 use crate::etcd::writer::CALL_LIMIT;
 use crate::front::LOOK_EVERY;
@@ -23,12 +24,14 @@ const SWITCH_LIMIT: Duration = Duration::from_secs(4);
 const UNFENCED: &str =
     "no fence keeps out a certificate for the name root; give the replicas another one, and a password";
 
+const RETURNING: &str = "the keyspace is closed until the restarted cell has seen that etcd is still fenced, or until `bramah etcd finish`";
+
 /// Runs for as long as it is polled.
 pub(crate) async fn carry_out_move(etcd: Arc<Etcd>) {
     let cell = &etcd.front.cell;
     let is_stale = |link: &Arc<Link>| {
         link.phase.is_closed()
-            || (link.phase.is_at_etcd() && !(link.trouble.is_empty() && link.difference.is_empty()))
+            || (link.phase.may_be_stale() && !(link.trouble.is_empty() && link.difference.is_empty()))
     };
     let watch_copy = async {
         loop {
@@ -42,18 +45,23 @@ pub(crate) async fn carry_out_move(etcd: Arc<Etcd>) {
 
 impl Etcd {
     async fn lead_move(&self) {
-        use Phase::{Draining, Following, Leading, Opening, Preparing, Switching};
+        use Phase::{Draining, Following, Leading, Opening, Preparing, Returning, Switching};
         loop {
             // Without a move, no entry should wake this task.
             while self.link().is_none() {
                 sleep(LOOK_EVERY).await;
+            }
+            // The first entry notes a restart, of which reads must know too.
+            if self.link().is_some_and(|link| link.phase == Leading) {
+                let request = Request { identity: Identity::Anonymous, command: Command::PassTime };
+                let _ = self.front.cell.propose(&request, Instant::now() + CALL_LIMIT).await;
             }
             let duties = async {
                 tokio::join!(
                     biased;
                     self.during(Phase::is_at_etcd, || self.keep_copy()),
                     self.during(|it| matches!(it, Leading | Draining), || self.keep_standby()),
-                    self.during(|it| matches!(it, Preparing | Switching | Leading | Draining | Opening), || self.hold_leases()),
+                    self.during(|it| matches!(it, Preparing | Switching | Leading | Draining | Opening | Returning), || self.hold_leases()),
                     self.during(|it| matches!(it, Following | Leading), || async {
                         // The clients that a switch has held come first.
                         sleep(PATIENCE).await;
@@ -106,6 +114,7 @@ impl Etcd {
                 Phase::Preparing => self.prepare(link.turn).await,
                 Phase::Switching => self.take_over(link.turn).await,
                 Phase::Opening => self.open(link).await,
+                Phase::Returning => self.look_at_fence(link.turn).await,
                 Phase::Draining => {
                     sleep(SWITCH_LIMIT.saturating_sub(began.elapsed())).await;
                     self.enter(link.turn, Phase::Leading, "etcd did not get the last writes in time").await
@@ -117,7 +126,12 @@ impl Etcd {
                     Phase::Preparing | Phase::Switching => {
                         self.enter(link.turn, Phase::Opening, status).await
                     }
-                    _ => self.report(None, format!("the fence cannot be lifted: {status}")).await,
+                    Phase::Returning => {
+                        self.report(None, format!("{RETURNING}: {}", explained(&status))).await
+                    }
+                    _ => {
+                        self.report(None, format!("the fence cannot be lifted: {}", explained(&status))).await
+                    }
                 };
             }
             backoff.wait().await;
@@ -142,10 +156,13 @@ impl Etcd {
     async fn take_over(&self, turn: u64) -> Result<(), Status> {
         let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
         self.confirm_turn(turn).await?;
-        fence::close(&etcd.inside, &auth, etcd.fence_password()?).await?;
+        let is_open = planted::is(Bug::SwitchUnfenced);
+        if !is_open {
+            fence::close(&etcd.inside, &auth, etcd.fence_password()?).await?;
+        }
         let (is_closed, revision) =
             tokio::try_join!(fence::keeps_out(&etcd.outside), self.revision_of_etcd(&etcd))?;
-        if !is_closed {
+        if !is_closed && !is_open {
             return self.enter(turn, Phase::Opening, UNFENCED).await;
         }
         let behind = |_| refusal("the copy did not get the last writes in time");
@@ -156,6 +173,14 @@ impl Etcd {
             MoveStep::Enter { phase: Phase::Leading, revision: Some(revision), why: String::new() },
         )
         .await
+    }
+
+    async fn look_at_fence(&self, turn: u64) -> Result<(), Status> {
+        self.linked.forget(PATIENCE);
+        let etcd = self.connections().await?;
+        self.revision_of_etcd(&etcd).await?;
+        let next = if fence::exists(&etcd.inside).await? { Phase::Leading } else { Phase::Unfenced };
+        self.enter(turn, next, "").await
     }
 
     async fn open(&self, link: &Link) -> Result<(), Status> {

@@ -7,12 +7,14 @@ mod mount_clients;
 mod switches;
 mod outage;
 mod regions;
+mod moving;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bramah_cell::Cell;
 use bramah_client::{Error, Route};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -20,6 +22,7 @@ use tokio::time::sleep;
 
 pub(super) use self::mirrored::MirrorRecords;
 use self::mount_clients::{COUNTERS, Caller, MOUNTED, Rounds, counter, directory};
+pub(crate) use self::moving::LIVE_MOVE;
 pub(crate) use self::regions::Incident;
 pub(super) use self::regions::Regions;
 use self::switches::Switches;
@@ -97,6 +100,10 @@ impl Storm {
 
     fn replicas_of(&self, cell: &str) -> impl Iterator<Item = &Replica> {
         self.replicas.iter().filter(move |replica| replica.cell_name == cell)
+    }
+
+    fn newest_of(&self, cell: &str) -> Option<Cell> {
+        self.replicas_of(cell).filter_map(Replica::cell).max_by_key(|it| it.status().applied_index)
     }
 
     fn addresses_of(&self, cell: &str) -> Vec<String> {
@@ -181,9 +188,7 @@ impl Storm {
     fn owners(&self) -> BTreeMap<String, (Vec<&'static str>, Option<i64>)> {
         let mut owners = BTreeMap::<_, (Vec<_>, _)>::new();
         for name in CELLS {
-            let newest =
-                self.replicas_of(name).filter_map(Replica::cell).max_by_key(|it| it.status().applied_index);
-            let Some(state) = newest.map(|cell| cell.view()) else { continue };
+            let Some(state) = self.newest_of(name).map(|cell| cell.view()) else { continue };
             for (path, node) in state.nodes() {
                 if path.as_str().strip_prefix(MOUNTED).is_some_and(|rest| rest.contains('/')) {
                     let (cells, value) = owners.entry(path.to_string()).or_default();

@@ -34,12 +34,12 @@ impl Connection {
         &self.application.addresses[self.place % self.application.addresses.len()]
     }
 
-    pub(super) fn move_on(&mut self) {
+    pub(in crate::storm) fn move_on(&mut self) {
         (self.place, self.client) = (self.place + 1, None);
     }
 
     /// Waits until some replica accepts a connection.
-    pub(super) async fn client(&mut self) -> Client {
+    pub(in crate::storm) async fn client(&mut self) -> Client {
         loop {
             if let Some(client) = &self.client {
                 return client.clone();

@@ -36,12 +36,12 @@ fn key(number: u64) -> Bytes {
 }
 
 /// Makes calls until the end.
-pub(in crate::storm) async fn work(application: Application, random: StdRng) {
+pub(in crate::storm) async fn work(application: Application, random: StdRng, compacts: bool) {
     let connection = Connection::new(&application, application.incarnation as usize);
     let mut worker = Worker { connection, random, modified: BTreeMap::new(), written: 0 };
     while !application.stopping.load(Ordering::Relaxed) {
         pause(&application, &mut worker.random).await;
-        if worker.random.random_ratio(1, 20) {
+        if worker.random.random_ratio(1, 20) && compacts {
             worker.compact().await;
         } else {
             worker.call().await;

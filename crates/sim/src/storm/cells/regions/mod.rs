@@ -8,7 +8,6 @@ mod operator;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use bramah_cell::Cell;
 use bramah_machine::mirror::Mirror;
 use bramah_machine::{Kind, Path, State};
 use rand::RngExt;
@@ -320,10 +319,6 @@ impl Storm {
     fn indexes_of(&self, cell: &str) -> Range<usize> {
         let first = self.replicas.iter().take_while(|replica| replica.cell_name != cell).count();
         first..first + self.replicas_of(cell).count()
-    }
-
-    fn newest_of(&self, cell: &str) -> Option<Cell> {
-        self.replicas_of(cell).filter_map(Replica::cell).max_by_key(|it| it.status().applied_index)
     }
 
     fn counter_in(&self, cell: &str) -> u64 {

@@ -1,0 +1,165 @@
+//! A storm with a live move from etcd, for which a second cell stands in (guarantee V-6).
+//!
+//! An operator switches back and forth while the clients of the keyspace use the cell, and one keeps writing to etcd. All their calls
+//! must fit one history.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use bramah_etcd::keyspace::{ImportStep, Keyspace, Totals};
+use bramah_etcd::methods::IMPORT;
+use bramah_etcd::moving::{Order, Phase};
+use bramah_etcd::snapshot::import_request;
+use bramah_etcd::{Status, pb};
+use bramah_machine::State;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::time::{sleep, timeout};
+
+use super::{NORTH, WEST, pause};
+use crate::check::keyspace::{Request, Step};
+use crate::storm::application::Application;
+use crate::storm::keyspace::{self, ALL_KEYS, Connection};
+use crate::storm::timeline::Kind;
+use crate::storm::{CONVERGENCE_LIMIT_MS, Fault, Plan, Replica, Report, START_UP_MS, Storm, report};
+
+/// The fault that gives a storm a move.
+pub(crate) const LIVE_MOVE: &str = "live move";
+
+/// The journal records the keyspace of this one.
+const CELL: &str = NORTH;
+const ETCD: &str = WEST;
+
+/// An order is repeated after this time, because its replica may be cut off.
+const ORDER_LIMIT: Duration = Duration::from_secs(10);
+
+impl Storm {
+    /// Runs such a storm from its beginning to its checks.
+    pub(crate) fn run_move(plan: Plan, faults: &[Box<dyn Fault>]) -> Report {
+        let mut storm = Storm::begin(Plan { replicas: 3, applications: 0, ..plan }, &[CELL, ETCD]);
+        storm.run_for(START_UP_MS);
+        let has_rules = |it: &Replica| it.cell().is_some_and(|cell| cell.read(State::version) >= 6);
+        storm.demand(CONVERGENCE_LIMIT_MS, "the cells did not start", |it| it.replicas.iter().all(has_rules));
+        let (addresses, totals) = (storm.addresses_of(ETCD), Keyspace::default().totals());
+        let (_, follows) = storm.start_in(CELL, |application| follow(application, addresses, totals));
+        storm.wait_for_clients(&[follows], "the cell did not follow");
+
+        // Short leases and compactions may end the standby, and then nothing is switched any more.
+        let is_rough = storm.random.random_ratio(1, 3);
+        let mut clients = vec![storm.start_in(ETCD, straggle).1];
+        clients.extend([(); 2].map(|()| storm.start_in(CELL, |it| use_keyspace(it, is_rough)).1));
+        let (switches, pause_ms) =
+            (Arc::<AtomicU64>::default(), if storm.plan.far_apart { 10_000 } else { 3_000 });
+        clients.push(storm.start_in(CELL, |it| switch_back_and_forth(it, Arc::clone(&switches), pause_ms)).1);
+        storm.run_faults(faults, &[]);
+        storm.heal();
+        storm.timeline.note(None, Kind::Healed, "all brief faults are over");
+        for phase in [Phase::Following, Phase::Leading] {
+            let has_ended = |it: Phase| is_rough && it == Phase::Alone;
+            storm.demand(2 * CONVERGENCE_LIMIT_MS, &format!("the move did not reach {phase:?}"), |storm| {
+                storm.phase_of_move().is_some_and(|it| it == phase || has_ended(it))
+            });
+        }
+        storm.stopping.store(true, Relaxed);
+        storm.wait_for_clients(&clients, "not all clients ended");
+        storm.wait_until(CONVERGENCE_LIMIT_MS, |it| it.difference_of_sides().is_none());
+        storm.fired.insert("switches", switches.load(Relaxed));
+        storm.check_move()
+    }
+
+    /// Stops all replicas of the cell that moves, so that it has to look at the fence again.
+    pub(crate) fn fail_moving_cell(&mut self, lasts_ms: u64) -> String {
+        self.fired(LIVE_MOVE);
+        self.fail_cell(CELL, lasts_ms)
+    }
+
+    fn phase_of_move(&self) -> Option<Phase> {
+        self.newest_of(CELL)?.read(State::move_phase)
+    }
+
+    /// What the standby or the copy lacks, or the cell has found to differ.
+    fn difference_of_sides(&self) -> Option<String> {
+        let link = self
+            .newest_of(CELL)?
+            .read(|state| state.etcd_link().cloned())
+            .filter(|it| it.phase != Phase::Alone)?;
+        let [ours, theirs] = [CELL, ETCD].map(|name| {
+            let store = self.newest_of(name)?.read(|state| state.keyspace().store().clone());
+            Some((
+                store.revision(),
+                Vec::from_iter(
+                    store.scan(&ALL_KEYS, store.revision()).flatten().map(|it| pb::KeyValue::from(&**it)),
+                ),
+            ))
+        });
+        (ours != theirs || !link.difference.is_empty())
+            .then(|| format!("the cell has {ours:?}, and etcd {theirs:?}: {link:?}"))
+    }
+
+    fn check_move(mut self) -> Report {
+        self.sample_states();
+        let difference = self.difference_of_sides();
+        let mut checks = Vec::from(self.journal.check(report::lease_rules(&self)));
+        checks.extend([CELL, ETCD].map(|cell| self.take_digests(cell)));
+        let found = checks.into_iter().flat_map(|check| check.anomalies).chain(difference);
+        let anomalies = self.watch.anomalies().into_iter().chain(found).collect();
+        report::of_history(&self, self.recorder.history(), anomalies)
+    }
+}
+
+async fn send(connection: &mut Connection, request: &pb::ImportRequest) -> Result<(), Status> {
+    let client = connection.client().await;
+    let result = timeout(ORDER_LIMIT, client.call(IMPORT, request)).await.unwrap_or(Err(Status::TIMED_OUT));
+    result.map(drop).inspect_err(|_| connection.move_on())
+}
+
+/// What `bramah etcd follow` does with an etcd that is empty.
+async fn follow(application: Application, addresses: Vec<String>, totals: Totals) {
+    let mut connection = Connection::new(&application, 0);
+    let steps = [ImportStep::Begin, ImportStep::Finish(totals)].map(|step| import_request(1, &step));
+    for request in [Order::Follow { addresses }.request()].into_iter().chain(steps) {
+        if let Err(status) = send(&mut connection, &request).await {
+            return application.watch.report(format!("the cell cannot follow: {status}"));
+        }
+    }
+}
+
+/// Counts the orders that were accepted. One may come while the switch before it is under way.
+async fn switch_back_and_forth(application: Application, switches: Arc<AtomicU64>, pause_ms: u64) {
+    let (mut connection, mut random) =
+        (Connection::new(&application, 0), StdRng::seed_from_u64(application.seed));
+    let orders = [Order::Switch { force: true }, Order::SwitchBack].map(|order| order.request());
+    while !application.stopping.load(Relaxed) {
+        let order = &orders[switches.load(Relaxed) as usize % orders.len()];
+        if send(&mut connection, order).await.is_ok() {
+            switches.fetch_add(1, Relaxed);
+        }
+        sleep(Duration::from_millis(random.random_range(0..pause_ms))).await;
+    }
+}
+
+async fn use_keyspace(application: Application, is_rough: bool) {
+    let random = |part: u64| StdRng::seed_from_u64(application.seed ^ part);
+    let mut others = tokio::task::JoinSet::new();
+    others.spawn(keyspace::watch(application.clone(), random(1)));
+    if is_rough {
+        others.spawn(keyspace::hold_leases(application.clone(), random(2)));
+    }
+    keyspace::work(application.clone(), random(3), is_rough).await;
+    others.shutdown().await;
+}
+
+/// A client that nobody has moved to the cell.
+async fn straggle(application: Application) {
+    let (mut connection, mut random) =
+        (Connection::new(&application, 0), StdRng::seed_from_u64(application.seed));
+    connection.may_meet_mirror = true;
+    let mut written = 0;
+    while pause(&application, &mut random).await {
+        written += 1;
+        let put = Step::Put { key: "straggler".into(), value: Some(written.to_string().into()), lease: 0 };
+        // The journal has the outcome.
+        let _ = connection.call(Request::of(put)).await;
+    }
+}

@@ -1,0 +1,56 @@
+//! Runs the program in `tests/conformance/side-by-side/history`: concurrent clients, whose calls must be linearizable.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use super::control::{Control, Running};
+use crate::go_programs;
+use crate::processes::{Output, Process};
+use crate::suite::programs::{isolated, read};
+use crate::suite::setting::Setting;
+use crate::suite::tally::Tally;
+
+const CHECK_LIMIT: Duration = Duration::from_secs(120);
+
+pub(super) struct History {
+    running: Running,
+    /// How many lines of the log were looked at.
+    seen: usize,
+}
+
+impl History {
+    /// Starts clients that connect as this etcdctl does.
+    pub(super) fn start(setting: &Setting, like: &Control, flags: &str) -> Result<History> {
+        let (program, log) = (setting.cache()?.join("history"), setting.folder.join("history.log"));
+        go_programs::go(
+            &setting.source("side-by-side"),
+            &["build", "-o", &program.to_string_lossy(), "./history"],
+        )?;
+        let mut command = isolated(program, &setting.folder);
+        command.args(like.connection().split_whitespace().chain(flags.split_whitespace()));
+        let _ = std::fs::remove_file(&log);
+        let running = Running { process: Process::start(command, &log, Output::Log)?, log };
+        running.prints("started").map(|()| History { running, seen: 0 })
+    }
+
+    /// The milliseconds of the slowest call since the last look, or 0 if none took 50, and the calls that have failed.
+    pub(super) fn look(&mut self) -> (u64, Vec<String>) {
+        let log = read(&self.running.log);
+        let lines = Vec::from_iter(log.lines().skip(self.seen));
+        self.seen += lines.len();
+        let slowest = lines.iter().filter_map(|line| line.strip_prefix("slow ")?.parse().ok()).max();
+        (
+            slowest.unwrap_or(0),
+            lines.iter().filter_map(|line| Some(line.strip_prefix("failed ")?.to_owned())).collect(),
+        )
+    }
+
+    pub(super) fn check(self, prefix: &str, tally: &mut Tally) -> Result<()> {
+        self.running.process.terminate()?;
+        let is_linearizable = self.running.process.wait(CHECK_LIMIT)?;
+        tally.read(prefix, &read(&self.running.log));
+        ensure!(is_linearizable, "see {}", self.running.log.display());
+        Ok(())
+    }
+}
