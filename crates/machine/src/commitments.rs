@@ -50,6 +50,11 @@ impl State {
         later.revoked_tokens.iter().for_each(|list| self.revoke_again(list));
     }
 
+    /// The same for the one commitment that counts from another history too: its clients may still hold locks.
+    pub fn keep_leases_of(&mut self, other: &Commitments) {
+        self.note_lock_ttl(other.lock_ttl);
+    }
+
     /// Adds to the list, because emptying it may be the accident that the restore undoes.
     fn revoke_again(&mut self, later: &Bytes) {
         let own = self.tree.contents(&revoked_tokens()).map(|file| text_lines(&file.contents));

@@ -31,13 +31,17 @@ pub(crate) fn ms_of(ttl: i64) -> u64 {
     ttl.max(0).unsigned_abs().saturating_mul(1_000)
 }
 
+impl Wait {
+    pub(crate) fn end_for(&self, ttl: i64) -> u64 {
+        self.since_ms.map_or(0, |since| since.saturating_add(ms_of(ttl))).max(self.until_ms)
+    }
+}
+
 impl ForgottenLeases {
-    /// Whether a contender with this key and this time to live must wait.
-    pub(crate) fn withhold(&self, key: &[u8], ttl: i64, now_ms: u64) -> bool {
-        self.waits.iter().filter(|wait| key.starts_with(&wait.prefix)).any(|wait| {
-            now_ms < wait.until_ms
-                || wait.since_ms.is_some_and(|since| now_ms < since.saturating_add(ms_of(ttl)))
-        })
+    /// Until when a contender with this key and this time to live must wait.
+    pub(crate) fn end_for(&self, key: &[u8], ttl: i64) -> u64 {
+        let waits = self.waits.iter().filter(|wait| key.starts_with(&wait.prefix));
+        waits.map(|wait| wait.end_for(ttl)).max().unwrap_or(0)
     }
 
     /// When the waits that overlap a prefix end for all contenders with a known time to live.
@@ -68,9 +72,9 @@ mod tests {
     fn too_many_waits_become_one_that_is_as_long_as_any() {
         let mut leases = ForgottenLeases::default();
         for number in 0..=MAX_WAITS as u64 {
-            assert!(!leases.withhold(b"other", 0, 0));
+            assert_eq!(leases.end_for(b"other", 0), 0);
             leases.add(Wait { prefix: number.to_string().into(), until_ms: 100 - number, since_ms: None });
         }
-        assert_eq!((leases.waits.len(), leases.withhold(b"other", 0, 99)), (1, true));
+        assert_eq!((leases.waits.len(), leases.end_for(b"other", 0)), (1, 100));
     }
 }

@@ -90,6 +90,7 @@ fn import_from_kine(setting: &Setting, tally: &mut Tally) -> Result<()> {
             "mod(\"/registry/{number}\") = \"0\"\n\nput /registry/{number} v{number}{lease}\n\n\n"
         ))?;
     }
+    theirs.run("put outside 1")?;
     let ours = Cluster::start(&setting.store, &setting.folder.join("from-kine"), 1)?;
     tally.step("bramah etcd import from kine", || {
         contains(
@@ -108,6 +109,7 @@ fn import_from_kine(setting: &Setting, tally: &mut Tally) -> Result<()> {
         };
         let (expected, got) = (keys(&theirs)?, keys(&copy)?);
         ensure!(expected.len() >= 520 && expected == got, "{} keys for {}", got.len(), expected.len());
+        copy.prints("get outside", "outside\n1")?;
         copy.prints("lease timetolive e10", "granted with TTL(3600s)")
     })
 }

@@ -75,9 +75,12 @@ async fn resume(
     if (is_fenced || force) && !consent.dry_run {
         client.lift_fence().await?;
     }
-    if forget_leases && !consent.dry_run {
-        client.forget_leases().await?;
-        lines.push("etcd's locks no longer wait for the leases of earlier holders".to_owned());
+    if forget_leases {
+        if !consent.dry_run {
+            client.forget_leases().await?;
+        }
+        let wait = if consent.dry_run { "would no longer wait" } else { "no longer wait" };
+        lines.push(format!("etcd's locks {wait} for the long leases of earlier holders"));
     }
     let accepts = if consent.dry_run { "would accept changes" } else { "accepts changes now" };
     lines.extend(is_fenced.then(|| format!("this cell {accepts}")));

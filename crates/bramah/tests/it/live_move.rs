@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bramah_client::transport::Tcp;
 use bramah_etcd::methods::{self, Typed};
+use bramah_etcd::moving::Upstream;
 use bramah_etcd::pb::watch_request::RequestUnion;
 use bramah_etcd::{Client, Status, pb};
 use prost::Message;
@@ -159,6 +160,28 @@ fn a_cell_that_restarts_while_it_is_in_charge_waits_for_etcd_or_for_the_operator
 }
 
 #[test]
+fn a_user_of_the_fence_that_has_no_role_yet_does_not_keep_the_cell_out() {
+    let etcd = ProcessCell::start(1);
+    await_keyspace(&etcd);
+    put(&etcd, "old", 0).unwrap();
+    let add = |name: &str, password: &str| pb::UserAddRequest {
+        name: name.into(),
+        password: password.into(),
+        ..Default::default()
+    };
+    call(&etcd, methods::USER_ADD, add("root", "other")).unwrap();
+    call(&etcd, methods::USER_GRANT_ROLE, pb::GrantRoleRequest { user: "root".into(), role: "root".into() })
+        .unwrap();
+    call(&etcd, methods::USER_ADD, add("bramah-fence", "secret")).unwrap();
+    call(&etcd, methods::AUTH_ENABLE, pb::Empty {}).unwrap();
+    let logins = [("bramah-fence", "secret"), ("root", "other")]
+        .map(|(user, password)| Some((user.to_owned(), password.to_owned())));
+    let upstream = Upstream::new(Arc::new(Tcp), vec![etcd.layout.addresses()], logins.into());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    assert_eq!(runtime.block_on(upstream.header()).unwrap().revision, 2);
+}
+
+#[test]
 fn a_copy_of_an_etcd_that_has_lost_its_past_grants_no_lock() {
     let (mut etcd, cell) = following();
     etcd.replicas.remove(0).kill();
@@ -195,7 +218,12 @@ fn a_copy_that_outlives_its_etcd_is_restored_and_waits_for_the_leases_of_its_loc
     assert_eq!(move_of(&cell)["state"], "restored");
     cell.json(&["etcd", "finish"]);
     assert_eq!(stdout(&cell.run(&["etcd", "ls"])), "lock/7\nold\n");
-    assert!(contend(&cell, 8, "other/8", 10).unwrap_err().message.contains("time to live of its lease"));
+    assert!(
+        contend(&cell, 8, "other/8", 10)
+            .unwrap_err()
+            .message
+            .contains("s more for the lock-delay and for leases")
+    );
     let warns = || stdout(&cell.run(&["status"])).contains("--forget-leases");
     assert!(look_until(warns, |does| *does));
     cell.json(&["cell", "resume", "--forget-leases"]);

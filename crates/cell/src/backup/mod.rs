@@ -76,6 +76,12 @@ impl Backup {
         self.state.keep_commitments(later);
     }
 
+    /// For a restore: keeps the longest lease that a lock has had in another history.
+    #[doc(hidden)]
+    pub fn keep_leases_of(&mut self, other: &Commitments) {
+        self.state.keep_leases_of(other);
+    }
+
     /// Writes the whole file, without session secrets. Blocks.
     ///
     /// # Errors

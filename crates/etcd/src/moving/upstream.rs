@@ -9,7 +9,7 @@ use prost::Message;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::methods::{AUTHENTICATE, RANGE, STATUS, Typed};
+use crate::methods::{AUTHENTICATE, RANGE, STATUS, Typed, USER_LIST};
 use crate::{Client, Code, Status, pb};
 
 /// By this, etcd's metrics tell the cell from other clients.
@@ -123,7 +123,19 @@ impl Upstream {
                 };
             };
             match client.call(AUTHENTICATE, &pb::Password { name, password, ..Default::default() }).await {
-                Ok(response) => return client.with_token(token.insert(response.token)),
+                Ok(response) => {
+                    // An interrupted switch may have left the user of the fence without its role.
+                    let signed_in = client.with_token(&response.token)?;
+                    let listed = if self.logins.len() > 1 {
+                        signed_in.call(USER_LIST, &pb::Empty {}).await.err()
+                    } else {
+                        None
+                    };
+                    if listed.is_none_or(|status| status.code != Code::PermissionDenied) {
+                        *token = Some(response.token);
+                        return Ok(signed_in);
+                    }
+                }
                 Err(status) if status == Status::AUTH_NOT_ENABLED => return Ok(client),
                 Err(status) if status == Status::AUTH_FAILED => {}
                 Err(status) => return Err(status),

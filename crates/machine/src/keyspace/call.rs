@@ -148,7 +148,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) work_left: &'a mut usize,
 }
 
-pub(super) fn has_step(operation: &Operation, is_wanted: impl Fn(&Step) -> bool) -> bool {
+fn has_step(operation: &Operation, is_wanted: impl Fn(&Step) -> bool) -> bool {
     match operation {
         Operation::Step(step) => is_wanted(step),
         Operation::Txn(txn) => txn.steps().any(is_wanted),

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::call::{Operation, Surroundings, has_step};
+use super::call::{Operation, Surroundings};
 use super::txn::{Put, Step};
 use super::{KeyRange, Keyspace};
 use crate::claims::{Awaited, Claims};
@@ -14,6 +14,14 @@ use crate::forgotten_leases::ForgottenLeases;
 /// `NAME/`, if the key is that of a contender.
 fn lock_of(key: &[u8], lease: i64) -> Option<&[u8]> {
     key.strip_suffix(format!("{lease:x}").as_bytes()).filter(|name| lease > 0 && name.ends_with(b"/"))
+}
+
+fn greatest<T: Ord>(operation: &Operation, of_step: impl Fn(&Step) -> Option<T>) -> Option<T> {
+    match operation {
+        Operation::Step(step) => of_step(step),
+        Operation::Txn(txn) => txn.steps().filter_map(of_step).max(),
+        _ => None,
+    }
 }
 
 impl Keyspace {
@@ -26,12 +34,7 @@ impl Keyspace {
 
     /// The longest time to live among the contenders of an operation, if it exceeds the known one.
     pub(crate) fn longer_lock_ttl(&self, operation: &Operation, known: i64) -> Option<i64> {
-        let of_step = |step| Some(self.contender(step, |ttl| ttl > known)?.1);
-        match operation {
-            Operation::Step(step) => of_step(step),
-            Operation::Txn(txn) => txn.steps().filter_map(of_step).max(),
-            _ => None,
-        }
+        greatest(operation, |step| Some(self.contender(step, |ttl| ttl > known)?.1))
     }
 
     /// The longest time to live among the present contenders and the known one.
@@ -41,16 +44,13 @@ impl Keyspace {
         long.map(|(_, lease)| lease.ttl).max().unwrap_or(known)
     }
 
-    pub(crate) fn asks_for_withheld_lock(
-        &self,
-        operation: &Operation,
-        forgotten: &ForgottenLeases,
-        now_ms: u64,
-    ) -> bool {
-        !forgotten.waits.is_empty()
-            && has_step(operation, |step| {
-                self.contender(step, |_| true).is_some_and(|(key, ttl)| forgotten.withhold(key, ttl, now_ms))
-            })
+    /// Until when the contenders of an operation must wait, or 0.
+    pub(crate) fn end_of_wait(&self, operation: &Operation, forgotten: &ForgottenLeases) -> u64 {
+        let of_step = |step: &Step| {
+            self.contender(step, |_| !forgotten.waits.is_empty())
+                .map(|(key, ttl)| forgotten.end_for(key, ttl))
+        };
+        greatest(operation, of_step).unwrap_or(0)
     }
 
     /// Whether a step asks for such a lock, or passes it on. In disputed data, any key with a lease may be a lock.

@@ -28,6 +28,14 @@ pub struct Link {
     pub difference: String,
 }
 
+impl Link {
+    /// Whether the keyspace is known not to show what clients have written.
+    pub fn is_stale(&self) -> bool {
+        self.phase.is_closed()
+            || (self.phase.may_be_stale() && !(self.trouble.is_empty() && self.difference.is_empty()))
+    }
+}
+
 /// A state of the move. The order is part of the durable format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_enums, reason = "part of the stored format")]
@@ -88,7 +96,8 @@ impl Phase {
                 | (Preparing, Switching | Opening)
                 | (Switching, Leading | Opening)
                 | (Leading, Draining | Alone | Unfenced)
-                | (Returning, Leading | Unfenced)
+                | (Returning, Leading | Alone | Unfenced)
+                | (Alone, Unfenced)
                 | (Draining, Leading | Opening | Alone | Unfenced)
                 | (Opening, Following)
                 | (Copying | Following | Restored | Unfenced, Discarded)

@@ -35,8 +35,9 @@ impl State {
             );
         }
         match (self.mirror(id).cloned(), action) {
-            (_, Action::Declared { cell, history, holder, yielded, disputed, lost }) => {
-                self.hear_holder(&cell, holder, lost);
+            (_, Action::Declared { cell, history, holder, yielded, disputed, proves_rollback, lock_ttl }) => {
+                self.hear_holder(&cell, holder, proves_rollback);
+                lock_ttl.into_iter().for_each(|ttl| self.learn_lock_ttl(ttl));
                 disputed.iter().for_each(|scope| self.end_locks_in(scope, events));
                 self.give_up((&cell, history), yielded, events, effects);
             }
@@ -200,10 +201,10 @@ impl State {
             Scope::Keys(prefix) => {
                 self.keyspace.take_over(&range_of(prefix), count as i64, self.time_ms);
                 self.count_keyspace();
-                let ttl = self.progress_of(&mirror.cell).map_or(0, |seen| seen.lock_ttl);
+                self.note_lock_ttl(self.progress_of(&mirror.cell).map_or(0, |seen| seen.lock_ttl));
                 match lock_delay_ms {
                     Some(delay_ms) => self.delay_key_locks(prefix.clone(), delay_ms),
-                    None => self.await_leases(prefix.clone(), self.time_ms, ttl),
+                    None => self.await_leases(prefix.clone(), self.time_ms),
                 }
             }
         }

@@ -67,8 +67,9 @@ pub enum Action {
         holder: Option<Holder>,
         yielded: Vec<Holding>,
         disputed: Vec<Scope>,
-        /// What the other cell has seen, and this one has lost.
-        lost: Option<crate::timeline::Progress>,
+        proves_rollback: bool,
+        /// A lock of etcd has had this time to live in a past that this cell has lost.
+        lock_ttl: Option<i64>,
     },
     /// Ends the waits for the leases of earlier histories. It concerns no mirror either.
     ForgetLeases,

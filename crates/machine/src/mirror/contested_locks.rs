@@ -9,7 +9,6 @@ use super::holdings::{Holder, Holding, Tenure};
 use super::item::range_of;
 use crate::claims::Claims;
 use crate::mirror_table::Scope;
-use crate::timeline::Progress;
 use crate::{Event, Principal, State};
 
 /// What the fail-overs in a declaration mean for this cell.
@@ -84,12 +83,12 @@ impl State {
     }
 
     /// Takes the record from a declaration. Only a restart can begin a wait, so that a reader cannot.
-    pub(super) fn hear_holder(&mut self, cell: &str, holder: Option<Holder>, lost: Option<Progress>) {
+    pub(super) fn hear_holder(&mut self, cell: &str, holder: Option<Holder>, proves_rollback: bool) {
         let may_wait = self.is_restart_unsettled();
         let holder = holder.map(|it| Holder { is_awaited: it.is_awaited && may_wait, ..it });
         self.record_holder(cell, holder.as_ref());
-        if let Some(lost) = lost {
-            self.note_rollback(lost);
+        if proves_rollback {
+            self.note_rollback();
         }
     }
 

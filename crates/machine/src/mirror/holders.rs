@@ -62,8 +62,12 @@ impl State {
             is_awaited: is_unproven && before.as_ref().is_some_and(|it| it.is_awaited),
             disputes,
         });
-        let lost = seen.filter(|seen| holder.is_some() && self.has_lost(*seen));
-        if self.version < LAPSE_VERSION || (holder == before && lost.is_none()) {
+        let seen = seen.filter(|_| holder.is_some());
+        let proves_rollback = seen.is_some_and(|seen| self.has_lost(seen));
+        let lock_ttl = seen
+            .map(|seen| seen.lock_ttl)
+            .filter(|ttl| *ttl > self.longest_lock_ttl() && self.may_have_lost_locks());
+        if self.version < LAPSE_VERSION || (holder == before && !proves_rollback && lock_ttl.is_none()) {
             return Ok(None);
         }
         if before.is_none() && self.holders().count() >= MAX_CELLS {
@@ -79,13 +83,18 @@ impl State {
         // The entry that notes a restart may still be under way, and will let the claim count.
         let holder = holder.map(|holder| Holder { is_awaited: is_unproven, ..holder });
         let (cell, history) = (cell.clone(), *history);
-        let action = Action::Declared { cell, history, holder, yielded, disputed, lost };
+        let action = Action::Declared { cell, history, holder, yielded, disputed, proves_rollback, lock_ttl };
         Ok(Some(MirrorCommand::new(0, Scope::Tree(Path::root()), action)))
+    }
+
+    /// Whether the cell has just been restored or restarted, and still listens to what others know of its past.
+    fn may_have_lost_locks(&self) -> bool {
+        self.is_fenced() || self.delays_all_locks() || self.is_restart_unsettled()
     }
 
     /// Whether a holding may take effect. A reader must not be able to make data read-only whenever it likes.
     pub(super) fn may_claim(&self, principal: &Principal, holding: &Holding) -> bool {
-        let is_open = self.is_fenced() || self.delays_all_locks() || self.is_restart_unsettled();
+        let is_open = self.may_have_lost_locks();
         // News of a mount can arrive after its removal, so it stops only a cell that may have lost its past.
         (holding.tenure != Tenure::Mounted || self.may_have_lost_past())
             && (self.administers(principal) || (is_open && self.may_read_around(principal, &holding.source)))

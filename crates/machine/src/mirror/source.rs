@@ -33,6 +33,11 @@ pub enum SourceError {
     /// The request is wrong.
     #[error("a mirror must send 1 to {MAX_BUCKETS} checksums")]
     Checksums,
+    /// The mirror would count as current.
+    #[error(
+        "the keyspace of the source is a copy of etcd that is not current; see `bramah etcd status` there"
+    )]
+    StaleCopy,
 }
 
 /// What a cell must know of a source before it adds a mirror.
@@ -237,6 +242,9 @@ impl State {
     fn check_source(&self, principal: &Principal, scope: &Scope) -> Result<(), SourceError> {
         match scope {
             Scope::Keys(_) if self.keyspace.is_importing() => Err(SourceError::Importing),
+            Scope::Keys(_) if self.etcd_link().is_some_and(|link| link.is_stale()) => {
+                Err(SourceError::StaleCopy)
+            }
             Scope::Tree(top) if self.check_owned(top, Extent::Subtree).is_err() => {
                 Err(SourceError::Mounted(scope.clone()))
             }

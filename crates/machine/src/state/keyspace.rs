@@ -92,7 +92,7 @@ impl State {
             is_fenced: self.is_fenced(),
             moving: self.move_phase(),
             delays_locks: self.version >= LAPSE_VERSION && self.delays_all_locks(),
-            is_withheld: self.version >= LAPSE_VERSION && self.withholds_lock(&call.operation),
+            is_withheld: self.version >= LAPSE_VERSION && self.lease_wait_of(&call.operation) > 0,
             claims: &self.claims,
             awaited: self.claims.awaited(self.recent_restart()),
             now_ms: self.time_ms,

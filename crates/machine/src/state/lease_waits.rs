@@ -30,11 +30,10 @@ impl State {
         }
     }
 
-    /// Delays etcd's locks with a prefix, which another history may have granted until `since_ms`. That history has had a lock with
-    /// this time to live.
-    pub(crate) fn await_leases(&mut self, prefix: Bytes, since_ms: u64, ttl: i64) {
+    /// Delays etcd's locks with a prefix, which another history may have granted until `since_ms`.
+    pub(crate) fn await_leases(&mut self, prefix: Bytes, since_ms: u64) {
         // Locks that were imported, or taken under older rules, are in no record.
-        let ttl = self.keyspace.longest_lock_ttl(ttl.max(self.longest_lock_ttl()));
+        let ttl = self.keyspace.longest_lock_ttl(self.longest_lock_ttl());
         let until_ms = since_ms.saturating_add(ms_of(ttl));
         self.note_lock_ttl(ttl);
         self.add_wait(Wait { prefix, until_ms, since_ms: Some(since_ms) });
@@ -53,10 +52,25 @@ impl State {
         }
     }
 
-    /// An operator vouches that no holder from another history is left.
+    /// Another cell has seen such a lock in an earlier history of this one.
+    pub(crate) fn learn_lock_ttl(&mut self, ttl: i64) {
+        self.note_lock_ttl(ttl);
+        self.change_forgotten_leases(|leases| {
+            leases.waits.iter_mut().for_each(|wait| wait.until_ms = wait.end_for(ttl))
+        });
+    }
+
+    /// An operator vouches that no holder with a long lease is left. The usual delay stays.
     pub(crate) fn forget_leases(&mut self) {
-        self.tree.nodes.remove(&Path::internal(RECORD));
-        self.forgotten_leases = Arc::default();
+        let now_ms = self.time_ms;
+        self.change_forgotten_leases(|leases| {
+            leases.longest_ttl = 0;
+            leases.waits.retain_mut(|wait| {
+                wait.until_ms =
+                    wait.until_ms.min(wait.since_ms.take().unwrap_or(now_ms).saturating_add(USUAL_DELAY_MS));
+                wait.until_ms > now_ms
+            });
+        });
     }
 
     /// When the waits with a known end are over, as far as they are not yet.
@@ -69,17 +83,15 @@ impl State {
         self.lease_wait_ends(prefix).max().map_or(0, |end_ms| end_ms - self.time_ms)
     }
 
-    /// Whether that is longer than a new history delays the locks of the tree.
+    /// Whether a wait lasts longer than a new history delays the locks of the tree.
     pub fn awaits_long_leases(&self) -> bool {
-        let is_long = |wait: &Wait| {
-            wait.since_ms.is_some_and(|since| wait.until_ms.saturating_sub(since) > USUAL_DELAY_MS)
-        };
-        self.forgotten_leases.waits.iter().any(|wait| wait.until_ms > self.time_ms && is_long(wait))
+        let usual_end = |wait: &Wait| wait.since_ms.unwrap_or(self.time_ms).saturating_add(USUAL_DELAY_MS);
+        self.forgotten_leases.waits.iter().any(|wait| wait.until_ms > usual_end(wait).max(self.time_ms))
     }
 
-    /// Whether an operation asks for a lock that waits for a forgotten lease.
-    pub fn withholds_lock(&self, operation: &Operation) -> bool {
-        self.keyspace.asks_for_withheld_lock(operation, &self.forgotten_leases, self.time_ms)
+    /// For how long the lock that an operation asks for still waits for a forgotten lease.
+    pub fn lease_wait_of(&self, operation: &Operation) -> u64 {
+        self.keyspace.end_of_wait(operation, &self.forgotten_leases).saturating_sub(self.time_ms)
     }
 
     fn change_forgotten_leases(&mut self, change: impl FnOnce(&mut ForgottenLeases)) {

@@ -52,7 +52,7 @@ impl State {
         }
         self.delay_locks_within(&Path::root(), delay_ms);
         if delay_ms.is_none() {
-            self.await_leases(bytes::Bytes::new(), self.time_ms, 0);
+            self.await_leases(bytes::Bytes::new(), self.time_ms);
         }
     }
 

@@ -187,11 +187,14 @@ impl State {
 
     /// For a restart of all replicas. The operator may have given the cell up, and lifted the fence.
     pub(super) fn doubt_fence_of_etcd(&mut self) {
-        if let Some(link) =
-            self.etcd_link().filter(|link| matches!(link.phase, Phase::Leading | Phase::Draining))
-        {
-            self.set_etcd_link(Some(entered(Link::clone(link), Phase::Returning)));
-        }
+        let Some(link) = self.etcd_link().map(|link| Link::clone(link)) else { return };
+        let why = match link.phase {
+            Phase::Leading | Phase::Draining => String::new(),
+            // A reason says that the standby had ended.
+            Phase::Alone => link.why.clone(),
+            _ => return,
+        };
+        self.set_etcd_link(Some(Link { why, ..entered(link, Phase::Returning) }));
     }
 
     /// After the restored moment, either side may have taken over.

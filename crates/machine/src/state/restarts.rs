@@ -49,7 +49,7 @@ impl State {
                 || self.timelines.have_lost_keys(seen.timeline, seen.key_revision))
     }
 
-    pub(crate) fn note_rollback(&mut self, lost: Progress) {
+    pub(crate) fn note_rollback(&mut self) {
         let Some(restart) =
             self.timelines.restart.as_mut().filter(|_| !planted::is(Bug::RollbackGrantsLocks))
         else {
@@ -57,7 +57,7 @@ impl State {
         };
         restart.is_rollback = true;
         let since_ms = restart.until_ms.saturating_sub(RECENT_MS.into());
-        self.await_leases(bytes::Bytes::new(), since_ms, lost.lock_ttl);
+        self.await_leases(bytes::Bytes::new(), since_ms);
     }
 
     /// The cell time until which no lock is granted, because the cell was rolled back.

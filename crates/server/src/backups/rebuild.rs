@@ -3,6 +3,7 @@
 use std::io;
 
 use bramah_cell::backup::{Backup, Changes, Replay, Until, utc_text};
+use bramah_machine::internal::Commitments;
 use futures_util::{StreamExt, stream};
 
 use super::catalog::StoredHistory;
@@ -71,22 +72,35 @@ impl StoredHistory {
     /// # Errors
     /// As [`StoredHistory::rebuild`].
     pub async fn rebuild_for_restore(&self, until: Until) -> io::Result<Rebuilt> {
-        let ends = self.spans().into_iter().rev().map(|span| Until::Entry(span.last_entry));
-        let backups = self.backups.iter().rev().filter_map(|backup| backup.index.map(Until::Entry));
-        let mut later = None;
-        // First, so that only one state is in memory at a time. The end of the archive may be damaged.
-        for moment in
-            ends.take(1).chain(backups.take(1)).filter(|_| until != Until::End && self.has_archive())
-        {
-            if later.is_none()
-                && let Ok(rebuilt) = self.rebuild(moment).await
-            {
-                later = Some(rebuilt.backup.state().commitments());
-            }
-        }
+        // These come first, so that only one state is in memory at a time.
+        let later = if until == Until::End { None } else { self.last_commitments().await };
+        let began = |history: &StoredHistory| history.backups[0].time_ms;
+        let others = self
+            .target
+            .histories()
+            .await?
+            .into_iter()
+            .filter(|it| it.cell() == self.cell() && began(it) > began(self));
+        let of_successor = match others.max_by_key(began) {
+            Some(successor) => successor.last_commitments().await,
+            None => None,
+        };
         let mut rebuilt = self.rebuild(until).await?;
         later.iter().for_each(|later| rebuilt.backup.keep_commitments(later));
+        of_successor.iter().for_each(|other| rebuilt.backup.keep_leases_of(other));
         Ok(rebuilt)
+    }
+
+    /// Those of the end of the archive or, if that is damaged, of the newest backup.
+    async fn last_commitments(&self) -> Option<Commitments> {
+        let end = self.spans().last().map(|span| span.last_entry);
+        let newest = self.backups.iter().rev().find_map(|backup| backup.index);
+        for entry in end.into_iter().chain(newest).filter(|_| self.has_archive()) {
+            if let Ok(rebuilt) = self.rebuild(Until::Entry(entry)).await {
+                return Some(rebuilt.backup.state().commitments());
+            }
+        }
+        None
     }
 
     /// `None` if the backup is from after the moment.

@@ -34,10 +34,6 @@ const LOCKS_DELAYED: Status = Status::of(
     Code::Unavailable,
     "etcdserver: this cell was restored or rolled back, and grants no locks until its lock-delay is over",
 );
-pub(super) const LEASES_AWAITED: Status = Status::of(
-    Code::Unavailable,
-    "etcdserver: this lock may have a holder from before a restore, a rollback or a promotion, so it waits for the lock-delay and for the time to live of its lease; see `bramah status`",
-);
 const LOCKS_CONTESTED: Status = Status::of(
     Code::Unavailable,
     "etcdserver: another cell may grant the locks and leases of this key; see `bramah status`",
@@ -105,6 +101,17 @@ impl Etcd {
         };
         self.front.cell.read(cause).unwrap_or(status)
     }
+}
+
+pub(super) fn lease_wait(left_ms: u64) -> Status {
+    let why = "may have a holder from before a restore, a rollback or a promotion";
+    Status::new(
+        Code::Unavailable,
+        format_args!(
+            "etcdserver: this lock {why}, so it waits {} s more for the lock-delay and for leases; see docs/lost-majority.md",
+            left_ms.div_ceil(1_000)
+        ),
+    )
 }
 
 impl Handler {

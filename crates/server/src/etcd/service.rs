@@ -281,10 +281,11 @@ impl Handler {
         let Sent { reply, call } = self.etcd.writer.send(&self.caller, operation)?;
         match reply.await.unwrap_or(Err(Status::TIMED_OUT))? {
             Err(Error::NoSpace) => Box::pin(self.write_after_compaction(call.operation)).await,
-            Err(Error::TooManyRequests)
-                if self.cell().read(|state| state.withholds_lock(&call.operation)) =>
-            {
-                Err(super::door::LEASES_AWAITED)
+            Err(Error::TooManyRequests) => {
+                Err(match self.cell().read(|state| state.lease_wait_of(&call.operation)) {
+                    0 => Error::TooManyRequests.into(),
+                    left_ms => super::door::lease_wait(left_ms),
+                })
             }
             result => Ok(result?),
         }

@@ -61,7 +61,7 @@ impl Mirrors {
         }
         if verb == Verb::ForgetLeases {
             let root = Scope::Tree(Path::root());
-            self.permit(by, &root)?;
+            self.permit(by, &Scope::Keys(bytes::Bytes::new()))?;
             if self.front.cell.read(State::version) >= LAPSE_VERSION {
                 self.propose(by, MirrorCommand::new(0, root.clone(), Action::ForgetLeases), deadline).await?;
                 self.record(sender, "forget_leases", &root);
@@ -173,7 +173,7 @@ impl Mirrors {
         self.front.cell.read(|state| match state.permit_managing_mirror(&by.principal, target) {
             Err(_) if state.administers(&by.principal) && state.keyspace().auth().is_enabled() => {
                 let why = format!(
-                    "etcd's Auth is on, so a mirror of keys needs a user with the role root, which {0} is not; add \
+                    "etcd's Auth is on, so this needs a user with the role root, which {0} is not; add \
                      the user {0} with that role, or use a superuser's token",
                     by.principal
                 );

@@ -163,7 +163,7 @@ pub(super) fn refused(refusal: &Refusal) -> Failure {
 pub(super) fn unservable(error: &SourceError) -> Failure {
     let code = match error {
         SourceError::Denied(..) => Code::PermissionDenied,
-        SourceError::Compacted | SourceError::Importing => Code::Unavailable,
+        SourceError::Compacted | SourceError::Importing | SourceError::StaleCopy => Code::Unavailable,
         _ => Code::InvalidArgument,
     };
     failure(code, error.to_string())

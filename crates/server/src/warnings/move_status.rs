@@ -67,6 +67,10 @@ pub(crate) fn of(state: &State) -> Option<EtcdMove> {
         compared_revision: link.compared.unsigned_abs(),
         differs: !link.difference.is_empty(),
         problem,
-        given_up: if link.phase == Phase::Alone { String::new() } else { link.why.clone() },
+        given_up: if matches!(link.phase, Phase::Alone | Phase::Returning) {
+            String::new()
+        } else {
+            link.why.clone()
+        },
     })
 }

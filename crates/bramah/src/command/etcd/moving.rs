@@ -76,7 +76,7 @@ async fn send(shared: &Shared, user: &EtcdUser, order: &Order) -> Result<(), Fai
     };
     Err(match cell.failure(&status) {
         failure if is_denied(&status) => {
-            failure.with_next("give a user with the root role: --user and --password-file")
+            failure.with_next("give an administrator's --token-file or --cert-file; with etcd's Auth, --user and --password-file of a user with the role root also do")
         }
         failure if failure.exit == Exit::Unavailable => {
             Failure { exit: Exit::Unknown, ..failure }.with_next("repeat the command")

@@ -8,19 +8,38 @@ use bramah_etcd::pb;
 use bytes::Bytes;
 
 use super::connection::Connection;
-use super::source::{self, is_unsupported, refused};
+use super::source::{is_unsupported, refused};
 use crate::output::Failure;
 
 const PAGE_KEYS: i64 = 500;
 
+/// Ways to ask for all keys. kine lists nothing for the first at a revision, and its older versions only what is below a slash.
+const RANGES: [[&[u8]; 2]; 3] = [[&[0], &[0]], [&[1], "\u{10ffff}".as_bytes()], [b"/", b"0"]];
+
+/// A row in which kine notes its compactions.
+const KINE_RECORD: &str = "compact_rev_key";
+
 /// The keys at one revision and their leases, without any history. They are in memory, because an import takes them by revision.
 pub(super) async fn read(etcd: &Connection) -> Result<(Vec<Record>, Totals), Failure> {
-    let revision = source::revision(etcd).await?;
-    let mut keys = read_range(etcd, [&[0], &[0]], revision).await?;
-    if keys.is_empty() {
-        // Older versions of kine list only below a slash.
-        keys = read_range(etcd, [b"/", b"0"], revision).await?;
+    let [key, range_end] = RANGES[0].map(Bytes::from_static);
+    let counted = etcd
+        .call(RANGE, &pb::RangeRequest { key, range_end, count_only: true, ..Default::default() })
+        .await
+        .map_err(|status| refused(etcd, &status))?;
+    let (revision, mut keys) = (counted.header.unwrap_or_default().revision, Vec::new());
+    for range in RANGES {
+        if keys.is_empty() || (keys.len() as i64) < counted.count {
+            keys = read_range(etcd, range, revision).await?;
+        }
     }
+    if (keys.len() as i64) < counted.count {
+        return Err(Failure::refused(format!(
+            "the source counts {} keys, but lists only {}",
+            counted.count,
+            keys.len()
+        )));
+    }
+    keys.retain(|kv| kv.key != KINE_RECORD);
     keys.sort_by_key(|kv| kv.mod_revision);
     let mut leases = Vec::new();
     for id in keys.iter().map(|kv| kv.lease).filter(|id| *id != 0).collect::<BTreeSet<i64>>() {
@@ -58,10 +77,10 @@ async fn read_range(
         limit: PAGE_KEYS,
         ..Default::default()
     };
-    let (mut keys, mut count) = (Vec::<pb::KeyValue>::new(), None);
+    let mut keys = Vec::<pb::KeyValue>::new();
     loop {
         let page = etcd.call(RANGE, &request).await.map_err(|status| refused(etcd, &status))?;
-        let (expected, before) = (*count.get_or_insert(page.count), keys.len());
+        let before = keys.len();
         // Some versions of kine begin a page with the last key of the one before.
         let last = keys.last().map(|kv| kv.key.clone());
         keys.extend(page.kvs.into_iter().filter(|kv| last.as_ref() != Some(&kv.key)));
@@ -69,13 +88,7 @@ async fn read_range(
             Some(last) if page.more && keys.len() > before => {
                 request.key = [&last.key[..], &[0]].concat().into()
             }
-            _ if keys.len() as i64 == expected => return Ok(keys),
-            _ => {
-                return Err(Failure::refused(format!(
-                    "etcd counts {expected} keys, but lists {}",
-                    keys.len()
-                )));
-            }
+            _ => return Ok(keys),
         }
     }
 }

@@ -431,7 +431,15 @@ fn may_contend(cell: &mut Cell, ttl: i64) -> bool {
 /// Guarantees L-9, M-5 and I-4. The holder has taken its lock in the part of the history that is lost.
 #[test]
 fn the_locks_of_etcd_wait_for_the_longest_lease_that_one_has_had_and_for_their_own() {
-    let losses: [fn(Pair, crate::State) -> Cell; 3] = [
+    let losses: [fn(Pair, crate::State) -> Cell; 4] = [
+        |mut pair, mut backup| {
+            let seen = pair.east.state.progress();
+            backup.delay_all_locks(None, 1);
+            restore(&mut pair, &backup, "east");
+            declare_seen(&mut pair, &Principal::anonymous(), Some(seen)).unwrap();
+            assert!(lift(&mut pair, false));
+            pair.east
+        },
         |mut pair, mut backup| {
             backup.keep_commitments(&pair.east.state.commitments());
             backup.delay_all_locks(None, 1);
@@ -469,6 +477,16 @@ fn the_locks_of_etcd_wait_for_the_longest_lease_that_one_has_had_and_for_their_o
         cell.run(MirrorCommand::new(0, tree("/"), Action::ForgetLeases).into()).unwrap();
         assert!(may_contend(&mut cell, 86_400));
     }
+}
+
+#[test]
+fn forgetting_the_long_leases_leaves_the_usual_delay() {
+    let mut pair = pair(keys("k/"), keys("k/"));
+    fail_over(&mut pair);
+    pair.west.run(MirrorCommand::new(0, tree("/"), Action::ForgetLeases).into()).unwrap();
+    assert!(!may_contend(&mut pair.west, 600));
+    pass(&mut pair.west, 120_000);
+    assert!(may_contend(&mut pair.west, 600));
 }
 
 #[test]

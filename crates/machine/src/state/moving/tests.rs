@@ -140,5 +140,17 @@ fn after_a_restart_of_all_replicas_the_cell_writes_only_once_it_has_seen_the_fen
         state.begin_timeline(crate::timeline::BeginTimeline { id, after_restart });
         assert_eq!(call(&mut state, put("a", 0)).is_err(), after_restart);
     }
-    assert!(enter(&mut state, Phase::Leading) && call(&mut state, put("a", 0)).is_ok());
+    assert!(enter(&mut state, Phase::Alone) && call(&mut state, put("a", 0)).is_ok());
+    state.begin_timeline(crate::timeline::BeginTimeline { id: 3, after_restart: true });
+    assert!(call(&mut state, put("a", 0)).is_err(), "also without a standby");
+}
+
+#[test]
+fn a_copy_that_has_stopped_is_no_source_for_a_mirror() {
+    let mut state = following();
+    for trouble in ["", "etcd is down"] {
+        assert!(take(&mut state, MoveStep::Report { reached: 1, trouble: trouble.into() }));
+        let summary = state.mirror_summary(&Principal::anonymous(), &Scope::Keys(Bytes::new()));
+        assert_eq!(summary.is_ok(), trouble.is_empty());
+    }
 }

@@ -138,8 +138,9 @@ impl Etcd {
                 "etcdserver: the cell's copy differs from etcd; see `bramah etcd status`",
             ));
         }
-        let copied =
-            timeout_at(passage.deadline, self.until_revision(messages::revision(response.header))).await;
+        let deadline =
+            if self.link().is_some_and(|link| link.is_stale()) { Instant::now() } else { passage.deadline };
+        let copied = timeout_at(deadline, self.until_revision(messages::revision(response.header))).await;
         copied.map_err(|_| {
             Status::of(
                 Code::Unavailable,

@@ -93,10 +93,13 @@ impl Etcd {
         }
         self.linked.forget(Duration::ZERO);
         let etcd = self.linked.to(&addresses).await?;
-        let unusable = |status| {
-            refusal(format_args!(
+        let unusable = |status: Status| match status.code {
+            bramah_etcd::Code::Unimplemented => {
+                refusal("the source has no Auth, which the fence needs; use `bramah etcd import`")
+            }
+            _ => refusal(format_args!(
                 "the replica cannot use etcd as root: {status}; see the folder _etcd of `mirror_credentials`"
-            ))
+            )),
         };
         let users = etcd.outside.call(USER_LIST, &pb::Empty {}).await.map_err(unusable)?.users;
         let status = etcd.outside.call(STATUS, &pb::Empty {}).await?;
@@ -182,6 +185,11 @@ impl Etcd {
             .unwrap_or_else(|_| Err(refusal("the other side is too far behind; try again with fewer writes")))
     }
 
+    /// `None` if etcd does not answer.
+    async fn sees_fence(&self) -> Option<bool> {
+        timeout(CALL_LIMIT, async { fence::exists(&self.connections().await?.inside).await }).await.ok()?.ok()
+    }
+
     async fn finish(&self, link: Option<&Link>, discard: bool) -> Result<(), Status> {
         let Some(link) = link else {
             return if discard {
@@ -192,14 +200,15 @@ impl Etcd {
         };
         match (link.phase, discard) {
             (Phase::Discarded, true) => Ok(()),
+            (Phase::Restored, true) if self.sees_fence().await == Some(true) => Err(refusal(
+                "etcd is fenced, so this cell may have the only current data; leave out --discard, or run `bramah etcd unfence` first",
+            )),
             (Phase::Copying | Phase::Following | Phase::Restored | Phase::Unfenced, true) => {
                 self.enter(link.turn, Phase::Discarded, "").await
             }
             (Phase::Discarded, false) => self.take_step(link.turn, MoveStep::End).await,
             (Phase::Leading | Phase::Alone | Phase::Restored | Phase::Unfenced | Phase::Returning, false) => {
-                let has_fence =
-                    timeout(CALL_LIMIT, async { fence::exists(&self.connections().await?.inside).await });
-                if has_fence.await == Ok(Ok(false)) {
+                if self.sees_fence().await == Some(false) {
                     return Err(refusal(
                         "etcd runs without a fence, so both sides would accept writes; stop it first",
                     ));

@@ -29,13 +29,9 @@ const RETURNING: &str = "the keyspace is closed until the restarted cell has see
 /// Runs for as long as it is polled.
 pub(crate) async fn carry_out_move(etcd: Arc<Etcd>) {
     let cell = &etcd.front.cell;
-    let is_stale = |link: &Arc<Link>| {
-        link.phase.is_closed()
-            || (link.phase.may_be_stale() && !(link.trouble.is_empty() && link.difference.is_empty()))
-    };
     let watch_copy = async {
         loop {
-            let is_stale = etcd.link().as_ref().is_some_and(is_stale);
+            let is_stale = etcd.link().is_some_and(|link| link.is_stale());
             etcd.linked.is_stale.send_if_modified(|known| std::mem::replace(known, is_stale) != is_stale);
             sleep(LOOK_EVERY).await;
         }
@@ -52,7 +48,7 @@ impl Etcd {
                 sleep(LOOK_EVERY).await;
             }
             // The first entry notes a restart, of which reads must know too.
-            if self.link().is_some_and(|link| link.phase == Leading) {
+            if self.link().is_some_and(|link| link.phase.is_writable()) {
                 let request = Request { identity: Identity::Anonymous, command: Command::PassTime };
                 let _ = self.front.cell.propose(&request, Instant::now() + CALL_LIMIT).await;
             }
@@ -114,7 +110,8 @@ impl Etcd {
                 Phase::Preparing => self.prepare(link.turn).await,
                 Phase::Switching => self.take_over(link.turn).await,
                 Phase::Opening => self.open(link).await,
-                Phase::Returning => self.look_at_fence(link.turn).await,
+                Phase::Returning => self.return_from_restart(link).await,
+                Phase::Alone => self.watch_fence(link.turn).await,
                 Phase::Draining => {
                     sleep(SWITCH_LIMIT.saturating_sub(began.elapsed())).await;
                     self.enter(link.turn, Phase::Leading, "etcd did not get the last writes in time").await
@@ -175,12 +172,27 @@ impl Etcd {
         .await
     }
 
-    async fn look_at_fence(&self, turn: u64) -> Result<(), Status> {
-        self.linked.forget(PATIENCE);
+    async fn has_fence(&self) -> Result<bool, Status> {
+        self.linked.forget(CALL_LIMIT);
         let etcd = self.connections().await?;
         self.revision_of_etcd(&etcd).await?;
-        let next = if fence::exists(&etcd.inside).await? { Phase::Leading } else { Phase::Unfenced };
-        self.enter(turn, next, "").await
+        fence::exists(&etcd.inside).await
+    }
+
+    async fn return_from_restart(&self, link: &Link) -> Result<(), Status> {
+        match self.has_fence().await? {
+            true if link.why.is_empty() => self.enter(link.turn, Phase::Leading, "").await,
+            true => self.enter(link.turn, Phase::Alone, &link.why).await,
+            false => self.enter(link.turn, Phase::Unfenced, "").await,
+        }
+    }
+
+    /// The fence matters without a standby too. These calls also tell `bramah etcd unfence` that the cell runs.
+    async fn watch_fence(&self, turn: u64) -> Result<(), Status> {
+        while self.has_fence().await != Ok(false) {
+            sleep(leases::LEASE_PAUSE).await;
+        }
+        self.enter(turn, Phase::Unfenced, "").await
     }
 
     async fn open(&self, link: &Link) -> Result<(), Status> {
