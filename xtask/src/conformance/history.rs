@@ -1,6 +1,6 @@
 //! Runs the program in `tests/conformance/side-by-side/history`: concurrent clients, whose calls must be linearizable.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 
@@ -15,8 +15,6 @@ const CHECK_LIMIT: Duration = Duration::from_secs(120);
 
 pub(super) struct History {
     running: Running,
-    /// How many lines of the log were looked at.
-    seen: usize,
 }
 
 impl History {
@@ -31,14 +29,17 @@ impl History {
         command.args(like.connection().split_whitespace().chain(flags.split_whitespace()));
         let _ = std::fs::remove_file(&log);
         let running = Running { process: Process::start(command, &log, Output::Log)?, log };
-        running.prints("started").map(|()| History { running, seen: 0 })
+        running.prints("started").map(|()| History { running })
     }
 
-    /// The milliseconds of the slowest call since the last look, or 0 if none took 50, and the calls that have failed.
-    pub(super) fn look(&mut self) -> (u64, Vec<String>) {
+    /// Of the calls that began since then, the milliseconds of the slowest, or 0 if none took 50, and those that have failed.
+    pub(super) fn since(&self, time: SystemTime) -> (u64, Vec<String>) {
         let log = read(&self.running.log);
-        let lines = Vec::from_iter(log.lines().skip(self.seen));
-        self.seen += lines.len();
+        let is_later =
+            |began: &str| began.parse().is_ok_and(|ms| UNIX_EPOCH + Duration::from_millis(ms) >= time);
+        let lines = Vec::from_iter(
+            log.lines().filter_map(|line| Some(line.split_once(' ').filter(|(began, _)| is_later(began))?.1)),
+        );
         let slowest = lines.iter().filter_map(|line| line.strip_prefix("slow ")?.parse().ok()).max();
         (
             slowest.unwrap_or(0),

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 
@@ -90,7 +90,7 @@ fn move_there_and_back(setting: &Setting, pair: &mut Pair<'_>, name: &str, tally
     let holder = control.start("holder", "lock held --ttl 15")?;
     holder.prints("held/")?;
     let waiter = control.start("waiter", "lock held --ttl 15")?;
-    let mut history = History::start(setting, &control, "")?;
+    let history = History::start(setting, &control, "")?;
     tally.step("a direct client keeps the switch from beginning", || {
         let forgotten = direct.start("forgotten", "watch history/ --prefix")?;
         forgotten.prints("PUT")?;
@@ -102,11 +102,12 @@ fn move_there_and_back(setting: &Setting, pair: &mut Pair<'_>, name: &str, tally
     for order in ["switch", "switch --back"] {
         tally.step("leaders are killed on both sides", || pair.kill_leaders())?;
         tally.step("a lease with many keys ends", || delete_many(&control))?;
-        history.look();
+        // A call that a killed leader had may fail only now.
+        let began = SystemTime::now();
         let slowest = tally.step(order, || {
             pair.order(order)?;
             control.run("put moved 1")?;
-            let (slowest, failed) = history.look();
+            let (slowest, failed) = history.since(began);
             ensure!(failed.is_empty(), "calls have failed: {failed:?}");
             let straggler = direct.run("put straggler 1");
             ensure!(straggler.is_err() == (order == "switch"), "a direct client was told {straggler:?}");

@@ -1,7 +1,8 @@
 // Command history lets etcd's own client read and write a few keys concurrently, until it gets SIGTERM. Then it checks that
 // all calls are linearizable, and that a watch has missed nothing.
 //
-// While it runs it prints "slow MILLISECONDS" and "failed ERROR" for such calls. In the end it prints PASS or FAIL.
+// While it runs it prints "BEGAN slow MILLISECONDS" and "BEGAN failed ERROR" for such calls, with the milliseconds since 1970.
+// In the end it prints PASS or FAIL.
 package main
 
 import (
@@ -114,9 +115,9 @@ func work(running context.Context, client *clientv3.Client, number int, pause ti
 		err := one.make(client)
 		one.ended = time.Now()
 		if err != nil {
-			fmt.Println("failed", err)
+			fmt.Println(one.began.UnixMilli(), "failed", err)
 		} else if took := one.ended.Sub(one.began); took >= slow {
-			fmt.Println("slow", took.Milliseconds())
+			fmt.Println(one.began.UnixMilli(), "slow", took.Milliseconds())
 		}
 		if one.found != nil {
 			known = one.found
