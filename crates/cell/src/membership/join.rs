@@ -6,6 +6,9 @@
 //! that no other replica counts on what it may have forgotten. A marker in its folder remembers this across
 //! restarts ([`Entrance`]).
 //!
+//! Its data comes from the leader even if there is a backup. The leader keeps little log from before its last
+//! snapshot, so it would have to send a snapshot anyway unless the backup were very recent.
+//!
 //! **Replacing.** The replica asks the leader to take away its vote, and later to give it back. It follows
 //! nobody before the first is done, and votes for nobody before the second is done. This is safe for these
 //! reasons:

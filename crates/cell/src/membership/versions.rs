@@ -1,5 +1,5 @@
 //! The version that the cell works at, while replicas with old and new programs work in the same cell
-//! (docs/operating.md).
+//! (docs/upgrades.md).
 //!
 //! The effect of a log entry depends on the version in the state, and not on the program of a replica, so old
 //! and new programs apply it alike. The leader raises the version by a log entry once the programs of all
