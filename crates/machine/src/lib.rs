@@ -4,6 +4,16 @@
 //! The crate is deterministic. A [`Batch`] of requests with the leader's time goes in; outcomes and events
 //! come out. It has no I/O, clock, thread, randomness or async, so every replica that applies the same
 //! batches reaches the same [`State`], with the same [`State::digest`].
+//!
+//! # How a call reaches another cell
+//!
+//! The state contains a *map* of other cells and of mounts (`cell_map.rs`), and refuses paths that the cell
+//! does not own (`ownership.rs`). Cells never forward calls. After a refusal, the client reads the map, opens
+//! a session in the owner, and sends the call there (`client/api/routing.rs`). The client also merges
+//! listings and watches, and takes the steps that change a mount. Over HTTP, the replica redirects.
+//!
+//! A restored cell cannot know what it gave away later. It owns nothing (`state/fence.rs`) until its leader
+//! has asked the other cells (`server/mirrors/fence.rs`), or the operator has resumed it.
 
 // Each module uses only modules above it. `cargo xtask tidy` checks this.
 mod version;

@@ -5,6 +5,14 @@
 //! those followers. The queues are short. A follower whose queue is full reads on from the ring by itself, at
 //! its own speed, and misses events only if the ring no longer keeps them. [`follower`] shows how far each
 //! part has got.
+//!
+//! Here a `Follower` is one session's subscription, not a Raft follower. It gets the events of its watches
+//! and of its handles. The session stream carries them to the client, with the revision up to which they are
+//! complete (`server/grpc/session/notifications.rs`).
+//!
+//! After a lost connection the client resumes from that revision, at any replica, and `summaries` lets it
+//! skip the events of others. With the revision it sends a random id, by which the state can tell whether a
+//! rollback has undone that revision (`machine/timeline.rs`).
 
 mod interest;
 mod ring;

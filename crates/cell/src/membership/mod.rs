@@ -4,6 +4,17 @@
 //! out with `identify` to which cell it belongs. `join` then asks the leader to let it in, and `participation`
 //! keeps it from following and voting too early. `reconcile` runs all the time, and has the leader finish what
 //! an earlier one began.
+//!
+//! # How a replica joins
+//!
+//! 1. The replica starts with `--join`, and repeatedly asks all members to admit it.
+//! 2. On `bramah member add`, the leader adds it as a *learner*, which gets the log and has no vote. The
+//!    membership entry is replicated like any write.
+//! 3. The leader now accepts the request. It removes the learner and adds it again, so that openraft forgets
+//!    how much of the log an earlier replica with the same number had (`reconfigure/readmission.rs`). The
+//!    replica then gets the log, or first a snapshot.
+//! 4. `bramah member promote` waits until the replica is at most 1,000 entries behind. The leader then
+//!    changes the voters.
 
 mod change;
 mod versions;

@@ -1,4 +1,9 @@
 //! Calls to the other replicas of the cell, by gRPC, and the links that carry them. `peer_service` answers them.
+//!
+//! `keeper` runs one task for each member, which keeps three connections to it, called *lanes*. It resolves
+//! the name (`resolver`), races the addresses (`dialer`), verifies the peer's identity (`connection`), and
+//! measures round trips (`round_trips`) and packet loss (`stalls`). Callers ask `link` for a lane, and never
+//! see an address.
 
 pub(crate) mod codec;
 mod messages;

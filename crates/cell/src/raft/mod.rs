@@ -1,5 +1,25 @@
 //! openraft's side of a replica: the state machine that it drives, who leads, and how the log of a new cell
 //! begins.
+//!
+//! # How a large state stays cheap
+//!
+//! - Snapshots are whole, and the log is their increment. The next one is due when the log is as large as the
+//!   last one (`cell/policy/background.rs`), so their cost is proportional to the writes. The same holds for
+//!   digests.
+//! - Both work a fifth of the time (`cell/storage/pacing.rs`), unless the log grows so fast that their copy
+//!   of the state would keep much memory (`snapshot_builder`). Large ones wait for a member that is busy or
+//!   behind.
+//! - Freeing a state or a file takes seconds, so other threads do it (`cell/storage/disk/reclaim.rs`).
+//! - A start checks the log, reads the snapshot and decodes it on three threads. A new replica decodes its
+//!   first snapshot while that arrives (`preload`).
+//! - Lists get their counts from the inner nodes of the key index (`machine/keyspace/index`). A long response
+//!   lets other calls run in between, and pauses while writes are late (`server/admission/brake.rs`).
+//! - Replicas report their memory limits in probes, and the leader writes the smallest into the state
+//!   (`cell/leader/capacity.rs`). All replicas then refuse the same writes.
+//! - Old views keep overwritten values, so code that keeps a view while it waits needs a `ViewPermit`
+//!   (`cell/pressure.rs`).
+//! - Scattered values pin memory pages. Near the limit, the replica copies them together (`defragment`,
+//!   `machine/relocation.rs`).
 
 mod state_capture;
 mod long_entries;

@@ -1,4 +1,20 @@
 //! The commands. Each file contains the arguments of one, what it does to the state, and its tests.
+//!
+//! # How a lock changes hands
+//!
+//! A client opens the node, which gives it a *handle*, and asks for the lock through it. A free lock comes
+//! with the handle. Otherwise the answer is at once *held* or *waits*, so no call waits inside the cell.
+//!
+//! 1. When `Release` is applied, the first handle in the queue gets the lock in the same step (`grant_next`
+//!    in `machine/state/locks.rs`). This grant is an event.
+//! 2. The event reaches the session of the new holder, which needs no watch for it
+//!    (`server/grpc/session/notifications.rs`).
+//! 3. The client records the state, and wakes the caller that waits (`client/session/lock_state.rs`).
+//!
+//! If the holder dies, the leader ends its session when the lease expires, and the lock passes on after the
+//! lock-delay (`cell/leader`). A deletion, an ACL change and a restore also begin a lock-delay, which
+//! outlasts the holder's trust (`machine/state/lock_delays.rs`). On a new connection, a replica first reports
+//! which handles of the session hold a lock or wait for one, so a client misses no grant.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,15 @@
 //! Backups: streams for clients, scheduled ones with the archive of the log in a folder or an object store, and the
 //! way back from those to a state.
+//!
+//! # How a moment is restored
+//!
+//! 1. The leader reads applied entries from its log (`cell/backup/segment.rs`), removes their secrets
+//!    (`machine/secrets.rs`), and `archive` stores them beside the backups. Probes report its progress, and
+//!    every replica keeps the entries that are not archived yet (`cell/policy/background.rs`).
+//! 2. `rebuild` picks the newest backup before the moment, and the segments that continue it.
+//!    `cell/backup/replay.rs` applies them with the same code as a replica.
+//! 3. `machine/new_cell.rs` gives the state a new history, and `cell/recovery` writes it into a data folder.
+//!    `roll_call.rs` decides which member does this.
 
 mod pieces;
 mod name;

@@ -1,4 +1,11 @@
 //! Mirrors (docs/mirrors.md). `source` serves them to other cells. The leader of a cell that has mirrors runs `follow`.
+//!
+//! 1. To catch up, `follow` sends checksums to any replica of the source, and gets the buckets that differ
+//!    (`machine/mirror/checksums.rs`).
+//! 2. That replica keeps the version of the tree that it sent last, and answers each request with the
+//!    difference to its current one. For keys it reads the history.
+//! 3. One command applies the difference, if the mirror still has the history and revision at which it begins
+//!    (`machine/mirror/step.rs`). A large difference is first stored in pieces that no reader sees.
 
 mod messages;
 mod dialer;
