@@ -10,6 +10,7 @@ mod relay;
 mod http;
 mod go_programs;
 mod features;
+mod figures;
 mod bench;
 mod monitoring;
 mod helm;
@@ -22,7 +23,9 @@ mod upgrade;
 mod test_cell;
 mod clients;
 mod dependent;
+mod markdown;
 mod tidy;
+mod book;
 mod storm;
 mod test_output;
 mod test;
@@ -41,6 +44,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --full   also all seeds that once failed, each feature of the client, the clients in every condition and their
                                   installation, `dependent`, and wider searches
   tidy                 check rules of this repository that no compiler knows
+  docs                 update the figures of the manual, check its links, and build it into target/book with `mdbook`
   monitoring           check alerts and the example configuration with the `promtool` of Prometheus, if it is installed
                          --program PATH  also let Prometheus scrape a cell of this program, and try alerts and dashboard
   helm                 check the Helm chart, and that the manifest for Kubernetes agrees with it, if `helm` is installed
@@ -67,7 +71,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --seconds S  duration of each measurement (10; with --quick 5)
                          --turns N    number of turns of each system (3); the results are medians
                          --kills N    for `failover` and `silent_leader`: how many leaders fail in each system (9)
-                         --picture FILE  draw the results, as SVG
+                         --record     put the results into docs/figures.json, and from there into the README and the manual
                          --json       print one JSON object on one line at the end
   bench --peer etcd --suite cache  cached reads, and writes to a file that up to 1,000 clients cache
                          --seconds S  duration of each measurement (4)
@@ -155,6 +159,7 @@ fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     match command.to_str() {
         Some("test") => test::run(arguments),
         Some("tidy") => tidy::run(arguments),
+        Some("docs") => book::run(arguments),
         Some("monitoring") => monitoring::run(arguments),
         Some("helm") => helm::run(arguments),
         Some("conformance") => conformance::run(arguments),

@@ -20,7 +20,8 @@ use crate::suite::tally::Tally;
 use crate::test_output::TestOutput;
 use crate::test_programs::{self, Build, TestProgram, has_component};
 use crate::{
-    clients, conformance, dashboard, dependent, features, helm, monitoring, openapi, storm, tidy, workspace,
+    book, clients, conformance, dashboard, dependent, features, helm, monitoring, openapi, storm, tidy,
+    workspace,
 };
 
 /// How long a step may print nothing, in case a test hangs.
@@ -103,6 +104,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         optional("monitoring", monitoring::problems(&root), monitoring::NOT_INSTALLED)
     }));
     steps.push(step("helm", || optional("helm", helm::problems(&root), helm::NOT_INSTALLED)));
+    steps.push(step("book", || optional("book", book::problems(&root), book::NOT_INSTALLED)));
     let mut built = None;
     steps.push(step("build", || {
         let found = test_programs::build(&root).map(|build| built = Some(build));

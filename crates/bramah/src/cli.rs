@@ -18,6 +18,7 @@ mod routes;
 mod proxy;
 mod services;
 mod top;
+mod help;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -41,12 +42,13 @@ pub use shared::*;
 pub use snapshot::*;
 pub use top::*;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
 use self::path::parse_path;
 use crate::input;
 use crate::settings::source::{Given, Source};
 use crate::settings::table::{Default, Kind, SETTINGS};
+use crate::settings::topics::by_topic;
 
 /// clap breaks long lines, so each paragraph is one line.
 const EXIT_CODES: &str = "\
@@ -74,7 +76,11 @@ pub struct Cli {
 impl Cli {
     /// Parses the arguments of this process, starting with the binary name.
     pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
-        let mut cli = Self::try_parse_from(arguments)?;
+        let arguments = Vec::from_iter(arguments);
+        // Only an error can be the help, so other calls save the work of arranging it.
+        let with_help =
+            |error| help::grouped(Self::command()).try_get_matches_from(&arguments).err().unwrap_or(error);
+        let mut cli = Self::try_parse_from(&arguments).map_err(with_help)?;
         cli.shared.separate_addresses();
         Ok(cli)
     }
@@ -86,8 +92,9 @@ impl Cli {
 pub enum Command {
     /// Run one replica of a cell
     Server(ServerArgs),
-    /// Check the machine, the settings and the other replicas, before a replica starts or while it runs. Accepts
-    /// the same settings as `bramah server` and changes nothing
+    /// Check the machine, the settings and the other replicas
+    ///
+    /// Run it before a replica starts or while it runs. It accepts the same settings as `bramah server`, and changes nothing.
     Check(ServerArgs),
     /// Run a development cell in one process; its data persists across restarts
     Dev(DevArgs),
@@ -107,10 +114,12 @@ pub enum Command {
     /// Create a directory
     Mkdir(MkdirArgs),
     /// List a directory; directory names end with /, counter names with #
+    #[command(visible_alias = "list")]
     Ls(LsArgs),
     /// Show a node's kind, generations and revisions
     Stat(PathArgs),
     /// Delete a file, a counter or an empty directory
+    #[command(visible_alias = "remove")]
     Rm(RmArgs),
     /// Copy nodes or keys, also from another cell; repeat it to finish an interrupted copy
     Cp(CpArgs),
@@ -125,7 +134,7 @@ pub enum Command {
     /// Register, look up, watch and health-check service instances
     #[command(subcommand)]
     Service(ServiceCommand),
-    /// Run a command as a service instance, registered while the command runs and its health check passes
+    /// Run a command as a service instance, registered while it runs and is healthy
     Run(RunServiceArgs),
     /// Store and examine the route tables of proxies
     #[command(subcommand)]
@@ -178,7 +187,7 @@ pub enum Command {
     #[command(subcommand)]
     Mirror(MirrorCommand),
     /// Create, list and verify backups, or restore a new cell from them
-    #[command(subcommand)]
+    #[command(subcommand, name = "backup", visible_alias = "snapshot")]
     Snapshot(SnapshotCommand),
     /// Inspect the etcd keyspace, or move to it from an etcd cluster
     #[command(subcommand)]
@@ -534,7 +543,10 @@ impl Args for ServerArgs {
                     .value_parser(clap::value_parser!(u32))
                     .hide(true),
             );
-        command.args(SETTINGS.iter().map(flag_of_setting))
+        let flags = |(topic, settings): (&'static str, Vec<_>)| {
+            settings.into_iter().map(move |it| flag_of_setting(it).help_heading(topic))
+        };
+        command.args(by_topic().flat_map(flags))
     }
 
     fn augment_args_for_update(command: clap::Command) -> clap::Command {
@@ -549,7 +561,8 @@ fn flag_of_setting(setting: &'static crate::settings::table::Setting) -> clap::A
         Default::Derived(words) => format!("default: {words}"),
     };
     let help = format!("{} [{default}; env: {}]", setting.help, setting.variable());
-    let arg = clap::Arg::new(setting.key).long(setting.flag()).help(help);
+    let summary = setting.help.split("; ").next().and_then(|clause| clause.split(". ").next());
+    let arg = clap::Arg::new(setting.key).long(setting.flag()).help(summary).long_help(help);
     match setting.kind {
         Kind::Switch => {
             arg.num_args(0..=1).require_equals(true).default_missing_value("true").value_name("true|false")
@@ -598,7 +611,6 @@ impl clap::FromArgMatches for ServerArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_definition_is_consistent() {

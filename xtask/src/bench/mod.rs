@@ -6,7 +6,6 @@ mod lan;
 pub(crate) mod cell;
 mod load;
 mod failover;
-mod picture;
 mod report;
 mod debian;
 pub(crate) mod bramah;
@@ -40,7 +39,7 @@ use self::etcd::Etcd;
 use self::failover::Failure;
 use self::load::{ETCD_PACED, LOADS, Load, Suite, Times};
 use self::report::{OURS, PEER, Results};
-use crate::{processes, workspace};
+use crate::{figures, processes, workspace};
 
 /// Pause between two loads, so that the disk finishes the work of the first one.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -54,7 +53,7 @@ struct Plan {
     turns: usize,
     kills: usize,
     json: bool,
-    picture: Option<PathBuf>,
+    records: bool,
 }
 
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
@@ -101,14 +100,10 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         }
     }
     println!("{}", results.table());
-    if let Some(path) = &plan.picture {
-        let caption = format!(
-            "Medians of one run beside etcd {}. Three replicas and the load generator share {} cores and one disk.",
-            etcd.version,
-            thread::available_parallelism()?
-        );
-        let svg = picture::draw(&results.rows(), &caption);
-        fs::write(path, svg).with_context(|| format!("cannot write {}", path.display()))?;
+    if plan.records {
+        let (cores, Plan { turns, kills, times, .. }) = (thread::available_parallelism()?, &plan);
+        let method = json!({ "etcd": etcd.version, "cores": cores, "turns": turns, "seconds": times.seconds, "kills": kills });
+        figures::record(&root, &results.rows(), &method)?;
     }
     if plan.json {
         let mut object = results.json();
@@ -132,14 +127,14 @@ impl Plan {
     fn read(mut arguments: lexopt::Parser) -> Result<Self> {
         let (mut quick, mut json, mut peer, mut suite) = (false, false, None, Suite::Files);
         let (mut only, mut seconds, mut turns, mut kills) = (Vec::new(), None, 3, 9);
-        let mut picture = None;
+        let mut records = false;
         while let Some(argument) = arguments.next()? {
             match argument {
                 Long("peer") => peer = Some(arguments.value()?.string()?),
                 Long("suite") => suite = read_suite(&arguments.value()?.string()?)?,
                 Long("quick") => quick = true,
                 Long("json") => json = true,
-                Long("picture") => picture = Some(PathBuf::from(arguments.value()?)),
+                Long("record") => records = true,
                 Long("only") => only.push(arguments.value()?.string()?),
                 Long("seconds") => seconds = Some(arguments.value()?.parse::<u64>()?.clamp(1, 3_600)),
                 Long("turns") => turns = arguments.value()?.parse::<usize>()?.clamp(1, 100),
@@ -167,7 +162,7 @@ impl Plan {
             bail!("{unknown:?} is not a measurement; use one of {}", keys.join(", "));
         }
         let times = Times { seconds: seconds.unwrap_or(if quick { 5 } else { 10 }), warmup: 2 };
-        Ok(Plan { loads, failures, times, turns, kills, json, picture })
+        Ok(Plan { loads, failures, times, turns, kills, json, records })
     }
 
     /// One turn of a system: a new cell for the loads, and one for each kind of failure.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::failover::Failure;
 use super::load::{ETCD_PACED, ETCD_PUT, LOADS, Measured, UNWATCHED, WATCHED, median};
-use super::picture::Row;
+use crate::figures::Measurement;
 
 /// The names of the two systems, in the order of their turns.
 pub(super) const PEER: &str = "etcd";
@@ -65,14 +65,14 @@ impl Results {
     }
 
     /// The medians of what both systems have measured.
-    pub(super) fn rows(&self) -> Vec<Row> {
+    pub(super) fn rows(&self) -> Vec<(&'static str, Measurement)> {
         let rates = LOADS.iter().filter_map(|load| {
             let rate = |system| self.middle(system, load.key, |measured| measured.operations_per_second);
-            Some(Row { key: load.key, unit: "/s", peer: rate(PEER)?, ours: rate(OURS)? })
+            Some((load.key, Measurement::PerSecond([rate(PEER)?, rate(OURS)?])))
         });
         let outages = Failure::ALL.into_iter().filter_map(|failure| {
             let outage = |system| self.outage_ms(system, failure);
-            Some(Row { key: failure.key(), unit: " ms", peer: outage(PEER)?, ours: outage(OURS)? })
+            Some((failure.key(), Measurement::OutageMs([outage(PEER)?, outage(OURS)?])))
         });
         rates.chain(outages).collect()
     }

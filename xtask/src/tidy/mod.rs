@@ -3,6 +3,7 @@
 mod dependencies;
 mod formats;
 mod guarantees;
+mod links;
 mod rust_code;
 mod modules;
 mod published;
@@ -17,7 +18,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 
-use crate::{no_more, workspace};
+use crate::{figures, no_more, workspace};
 
 /// Folders that are not checked. In a work tree, `.git` is a file.
 const SKIPPED: &[&str] =
@@ -60,9 +61,16 @@ pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
     problems.extend(modules::problems(&files));
     problems.extend(formats::problems(&files));
     problems.extend(guarantees::problems(&files));
+    problems.extend(links::problems(root, &files));
+    problems.extend(figures::problems(root)?);
     problems.extend(snippets::problems(&files));
     problems.extend(sources::unused_allowances(&files));
     Ok(problems)
+}
+
+/// Only the links that lead nowhere.
+pub(crate) fn broken_links(root: &Path) -> Result<Vec<String>> {
+    Ok(links::problems(root, &text_files(root)?))
 }
 
 fn text_files(root: &Path) -> Result<Vec<TextFile>> {

@@ -14,6 +14,7 @@ pub enum EtcdCommand {
     /// Show the keyspace's revisions, size and leases
     Status,
     /// List keys; unprintable bytes appear as \xNN
+    #[command(visible_alias = "list")]
     Ls {
         /// List only keys with this prefix
         #[arg(default_value = "", hide_default_value = true)]

@@ -47,6 +47,7 @@ fn parse_lock_delay(text: &str) -> Result<Duration, String> {
 #[derive(Debug, Subcommand)]
 pub enum LockCommand {
     /// Show who holds each lock, who waits for it, and since when
+    #[command(visible_alias = "list")]
     Ls {
         /// Only this node and everything below it
         #[arg(default_value = "/", value_parser = input::node)]
@@ -212,6 +213,7 @@ pub enum QuotaCommand {
 #[derive(Debug, Subcommand)]
 pub enum SessionCommand {
     /// List sessions with their clients, start times and what they hold
+    #[command(visible_alias = "list")]
     Ls,
     /// Show a session's locks, other handles and client address
     Show {

@@ -12,6 +12,7 @@ use crate::input;
 #[derive(Debug, Subcommand)]
 pub enum MemberCommand {
     /// List the members
+    #[command(visible_alias = "list")]
     Ls,
     /// Add a replica as a learner. Start it with --join, add it here, and promote it once it has caught up
     Add {
@@ -27,6 +28,7 @@ pub enum MemberCommand {
     /// Demote voters to learners, which do not vote
     Demote(MemberIds),
     /// Remove members permanently; their IDs cannot be reused
+    #[command(visible_alias = "rm")]
     Remove(MemberIds),
     /// Transfer a member's vote to another replica, and remove the member
     Replace {

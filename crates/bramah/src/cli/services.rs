@@ -29,6 +29,7 @@ pub enum ServiceCommand {
         instance: Box<InstanceArgs>,
     },
     /// Remove an instance
+    #[command(visible_aliases = ["remove", "rm"])]
     Deregister {
         /// The service
         #[arg(value_parser = parse_name)]
@@ -42,6 +43,7 @@ pub enum ServiceCommand {
     /// Let a drained instance get requests again
     Undrain(InstanceName),
     /// List services, with the number of healthy instances of each
+    #[command(visible_alias = "list")]
     Ls,
     /// Show the instances of a service
     Lookup {

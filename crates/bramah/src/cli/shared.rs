@@ -43,7 +43,7 @@ pub struct Shared {
     /// TLS.
     #[command(flatten)]
     pub tls: ClientTls,
-    /// How long to try before giving up
+    /// How long to try before giving up; the wait for a lock has its own flag, --wait
     #[arg(long, global = true, help_heading = "Flags of every command", default_value = "10s", value_parser = parse_timeout)]
     pub timeout: Duration,
 }

@@ -1,4 +1,4 @@
-//! `bramah snapshot …`.
+//! `bramah backup …`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::path::parse_path;
 use crate::input;
 use crate::settings;
 
-/// `bramah snapshot …`.
+/// `bramah backup …`.
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
     /// Write a backup of the running cell to a file
@@ -32,6 +32,7 @@ pub enum SnapshotCommand {
         store: StoreArgs,
     },
     /// Show the scheduled backups, and the times that can be restored
+    #[command(visible_alias = "ls")]
     List {
         /// The folder or s3://BUCKET/PREFIX set in `backup.to`
         #[arg(value_parser = parse_path())]
@@ -68,7 +69,7 @@ pub struct SearchArgs {
     /// Start at this time, such as 2026-12-22T10:00:00Z or '2h ago' [default: at the oldest backup]
     #[arg(long, value_name = "TIME", value_parser = input::time)]
     pub since: Option<u64>,
-    /// The history, as `bramah snapshot list` shows it [default: the latest]
+    /// The history, as `bramah backup list` shows it [default: the latest]
     #[arg(long, value_name = "ID", value_parser = input::history)]
     pub history: Option<u64>,
     /// The object store.
@@ -76,7 +77,7 @@ pub struct SearchArgs {
     pub store: StoreArgs,
 }
 
-/// `bramah snapshot deletions`.
+/// `bramah backup deletions`.
 #[derive(Debug, Args)]
 pub struct DeletionsArgs {
     /// Where to search.
@@ -90,7 +91,7 @@ pub struct DeletionsArgs {
     pub limit: u64,
 }
 
-/// `bramah snapshot restore`.
+/// `bramah backup restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
     /// A backup, or the folder or s3://BUCKET/PREFIX set in `backup.to`; '-' reads standard input and needs --yes
@@ -100,7 +101,7 @@ pub struct RestoreArgs {
     /// latest possible]
     #[arg(long, value_name = "MOMENT", value_parser = input::moment)]
     pub until: Option<Until>,
-    /// The history, as `bramah snapshot list` shows it [default: the cell's history at that point]
+    /// The history, as `bramah backup list` shows it [default: the cell's history at that point]
     #[arg(long, value_name = "ID", value_parser = input::history)]
     pub history: Option<u64>,
     /// The object store.

@@ -70,7 +70,7 @@ pub fn moment(text: &str) -> Result<Until, String> {
 pub fn history(text: &str) -> Result<u64, String> {
     let text = bare(text);
     let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16 && !text.starts_with('+'));
-    id.ok_or_else(|| format!("{:?} is not a history ID; `bramah snapshot list` shows them", shortened(text)))
+    id.ok_or_else(|| format!("{:?} is not a history ID; `bramah backup list` shows them", shortened(text)))
 }
 
 #[cfg(test)]

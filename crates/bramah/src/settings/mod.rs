@@ -1,6 +1,7 @@
 //! The settings of a replica: one table, four sources, and one type with the checked values.
 
 pub mod table;
+pub mod topics;
 pub mod value;
 mod given;
 pub mod file;

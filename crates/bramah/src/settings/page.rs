@@ -2,7 +2,8 @@
 
 use std::fmt::Write;
 
-use super::table::{Default, SETTINGS, Setting};
+use super::table::{Default, Setting};
+use super::topics::by_topic;
 
 const OPENING: &str = "\
 # Replica settings
@@ -11,7 +12,8 @@ const OPENING: &str = "\
 
 `bramah server` takes each setting from a flag, an environment variable, or the TOML file that `--config` or
 `BRAMAH_CONFIG` names. Flags take precedence over variables, variables over the file, and the file over the defaults. An
-unknown key is an error.
+unknown key is an error. The names follow from the key: `clients.listen` is `--clients-listen` and
+`BRAMAH_CLIENTS_LISTEN`.
 
 Values may be quoted, as in environment files. Words such as `true` and units such as `ms` may be in
 upper or lower case. Lists may be separated by commas, semicolons or spaces. `~/` is the home folder of the user who
@@ -57,18 +59,13 @@ client address.
 /// The whole page.
 pub fn page() -> String {
     let mut page = OPENING.to_owned();
-    page.push_str("| key in the file | flag | variable | value | default |\n|---|---|---|---|---|\n");
-    for setting in SETTINGS {
-        let (flag, variable) = (setting.flag(), setting.variable());
-        let (kind, default) = (setting.kind.name(), default_of(setting));
-        writeln!(page, "| `{}` | `--{flag}` | `{variable}` | {kind} | {default} |", setting.key)
-            .expect("a String accepts all text");
+    for (topic, settings) in by_topic() {
+        let _ = writeln!(page, "## {topic}\n\n| key | value | default | meaning |\n|---|---|---|---|");
+        for setting @ Setting { key, kind, help, .. } in settings {
+            let _ = writeln!(page, "| `{key}` | {} | {} | {help} |", kind.name(), default_of(setting));
+        }
+        page.push('\n');
     }
-    page.push('\n');
-    for setting in SETTINGS {
-        writeln!(page, "- `{}`: {}.", setting.key, setting.help).expect("a String accepts all text");
-    }
-    page.push('\n');
     page.push_str(CLOSING);
     page
 }

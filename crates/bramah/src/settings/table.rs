@@ -494,7 +494,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "restore.history",
         kind: Kind::Text,
         default: Default::Derived("the cell's history at that point"),
-        help: "The history to restore, as `bramah snapshot list` shows it",
+        help: "The history to restore, as `bramah backup list` shows it",
     },
     Setting {
         key: "restore.lock_delay",

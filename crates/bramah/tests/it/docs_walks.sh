@@ -95,7 +95,6 @@ walk_operating() {
     # The verdicts on disk and clock depend on the machine.
     { run sh-3 || true; } | grep '^PASS  settings'
     wait_until eval "$(block sh-4 | sed 's/$/ \&\&/') true"
-    run_commands console-1
 }
 
 walk_tls() {

@@ -11,7 +11,7 @@ pub enum BackupError {
     Io(#[from] io::Error),
     /// The file is not a backup.
     #[error(
-        "this is not a backup: use a file written by `bramah snapshot save` or by a scheduled backup, not a \
+        "this is not a backup: use a file written by `bramah backup save` or by a scheduled backup, not a \
          file from a data folder"
     )]
     NotABackup,

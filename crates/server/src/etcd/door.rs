@@ -103,17 +103,6 @@ impl Etcd {
     }
 }
 
-pub(super) fn lease_wait(left_ms: u64) -> Status {
-    let why = "may have a holder from before a restore, a rollback or a promotion";
-    Status::new(
-        Code::Unavailable,
-        format_args!(
-            "etcdserver: this lock {why}, so it waits {} s more for the lock-delay and for leases; see docs/lost-majority.md",
-            left_ms.div_ceil(1_000)
-        ),
-    )
-}
-
 impl Handler {
     pub(super) async fn admit(&self, method: Method) -> Result<(), Status> {
         let (front, caller) = (&self.etcd.front, &self.caller);

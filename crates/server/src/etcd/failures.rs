@@ -78,3 +78,15 @@ pub(super) fn outcome(status: &Status) -> RequestOutcome {
         _ => RequestOutcome::Refused,
     }
 }
+
+/// The refusal of a lock that waits for a forgotten lease.
+pub(super) fn lease_wait(left_ms: u64) -> Status {
+    let why = "may have a holder from before a restore, a rollback or a promotion";
+    Status::new(
+        Code::Unavailable,
+        format_args!(
+            "etcdserver: this lock {why}, so it waits {} s more for the lock-delay and for leases; see docs/lost-majority.md",
+            left_ms.div_ceil(1_000)
+        ),
+    )
+}

@@ -284,7 +284,7 @@ impl Handler {
             Err(Error::TooManyRequests) => {
                 Err(match self.cell().read(|state| state.lease_wait_of(&call.operation)) {
                     0 => Error::TooManyRequests.into(),
-                    left_ms => super::door::lease_wait(left_ms),
+                    left_ms => failures::lease_wait(left_ms),
                 })
             }
             result => Ok(result?),

@@ -16,7 +16,7 @@ impl Fault for RollingUpgrade {
     }
 
     fn why(&self) -> &'static str {
-        "old and new programs must apply each entry in the same way, and none may get an entry that it cannot read (docs/operating.md)"
+        "old and new programs must apply each entry in the same way, and none may get an entry that it cannot read (docs/upgrades.md)"
     }
 
     fn strike(&self, storm: &mut Storm) -> Option<String> {

@@ -14,7 +14,7 @@ use crate::settings::Settings;
 const SYNCS: usize = 200;
 const SYNC_LIMIT: Duration = Duration::from_secs(2);
 
-/// A disk should sync within the first time, and must sync within the second one (docs/operating.md).
+/// A disk should sync within the first time, and must sync within the second one (docs/sizing.md).
 const GOOD_SYNC: Duration = Duration::from_millis(10);
 const WORST_SYNC: Duration = Duration::from_millis(500);
 
@@ -66,7 +66,10 @@ impl DiskFacts {
     /// `snapshot_bytes` is the size of a snapshot of the cell.
     pub(super) fn findings(&self, settings: &Settings, snapshot_bytes: u64) -> Vec<Finding> {
         let unknown = |check, error: &io::Error| {
-            let advice = "run the check as the user that runs the replica";
+            let advice = match error.kind() {
+                io::ErrorKind::StorageFull => "free some space",
+                _ => "run the check as the user that runs the replica",
+            };
             Finding::warn(check, format!("could not be determined: {error}"), advice)
         };
         vec![

@@ -11,7 +11,7 @@ use crate::settings::Settings;
 /// File descriptors for everything but clients: files, the other replicas, DNS.
 const OTHER_DESCRIPTORS: u64 = 256;
 
-/// What a replica uses at most apart from its data (docs/operating.md).
+/// What a replica uses at most apart from its data (docs/sizing.md).
 const MEMORY_WITHOUT_DATA: u64 = 1 << 30;
 
 /// The limits of a process; `None`: unlimited or unknown.

@@ -3,8 +3,8 @@
 mod connection;
 mod keys;
 mod copy;
-mod paged;
 mod source;
+mod paged;
 mod comparison;
 mod losses;
 mod import;

@@ -58,7 +58,7 @@ async fn members(etcd: &Connection, args: &EtcdAccess, url: &EtcdUrl) -> Result<
     let list = etcd
         .call(MEMBER_LIST, &pb::MemberListRequest::default())
         .await
-        .map_err(|status| etcd.failure(&status))?;
+        .map_err(|status| source::refused(etcd, &status))?;
     let (given, has_tls) = (list.header.unwrap_or_default().member_id, source::has_tls(args, url));
     let scheme = if has_tls { "https://" } else { "http://" };
     let others = list.members.iter().filter(|member| member.id != given && !member.is_learner);

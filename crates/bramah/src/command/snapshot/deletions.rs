@@ -1,4 +1,4 @@
-//! `bramah snapshot deletions`: helps to find the moment before a mistake.
+//! `bramah backup deletions`: helps to find the moment before a mistake.
 
 use bramah_etcd::escape;
 use bramah_server::backup::{Until, utc_text};

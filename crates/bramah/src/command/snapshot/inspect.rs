@@ -1,4 +1,4 @@
-//! `bramah snapshot inspect`: checks a backup completely, and shows what it is.
+//! `bramah backup inspect`: checks a backup completely, and shows what it is.
 
 use std::path::Path;
 

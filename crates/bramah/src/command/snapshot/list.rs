@@ -1,4 +1,4 @@
-//! `bramah snapshot list`: shows the scheduled backups, and the times that can be restored.
+//! `bramah backup list`: shows the scheduled backups, and the times that can be restored.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! `bramah snapshot …`: makes and checks backups, and starts new cells from them.
+//! `bramah backup …`: makes and checks backups, and starts new cells from them.
 
 mod source;
 mod inspect;

@@ -1,4 +1,4 @@
-//! `bramah snapshot restore`: creates the data folder of a new cell that begins with a backup.
+//! `bramah backup restore`: creates the data folder of a new cell that begins with a backup.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! `bramah snapshot save`: writes a backup from the first replica that sends one.
+//! `bramah backup save`: writes a backup from the first replica that sends one.
 
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;

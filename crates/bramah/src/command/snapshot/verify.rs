@@ -1,4 +1,4 @@
-//! `bramah snapshot verify`: checks that the backups and the archive can be restored.
+//! `bramah backup verify`: checks that the backups and the archive can be restored.
 
 use bramah_server::Verified;
 use bramah_server::backup::{Until, utc_text};

@@ -31,7 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("GET /v1/cells", cells)
             .named("cells", "List the other cells and the mounts that this replica knows"),
         Route::new("GET /v1/backup", backup)
-            .named("backup", "Download a backup, for `bramah snapshot restore`"),
+            .named("backup", "Download a backup, for `bramah backup restore`"),
     ]
 }
 

@@ -1,0 +1,86 @@
+//! Arranges `bramah --help` by task.
+
+use std::fmt::Write;
+
+use clap::Command;
+
+const GROUPS: [(&str, &[&str]); 7] = [
+    ("Run a cell", &["dev", "server", "check", "demo", "bench"]),
+    (
+        "Read and write data",
+        &["get", "set", "ls", "tree", "stat", "mkdir", "rm", "cp", "counter", "txn", "watch"],
+    ),
+    ("Coordinate and serve", &["lock", "elect", "run", "service", "route", "proxy"]),
+    ("Operate", &["status", "top", "ready", "member", "backup", "session", "quota"]),
+    ("Secure", &["cert", "token", "acl"]),
+    ("Work with etcd and other cells", &["etcd", "cell", "mount", "mirror"]),
+    ("Install", &["completions", "man-pages"]),
+];
+
+const EXAMPLES: &str = "  bramah dev                                 # a cell on this machine
+  bramah set -p /config/greeting hello
+  bramah counter incr /visits
+  bramah lock /jobs/backup -- ./backup.sh    # on one machine at a time
+  bramah --addresses 10.0.0.1:7501 status
+  bramah help backup restore";
+
+/// The same definition, whose help lists the commands in groups. clap has no headings for them.
+pub(super) fn grouped(program: Command) -> Command {
+    let (style, mut lists) = (*program.get_styles().get_header(), String::new());
+    for (heading, names) in GROUPS {
+        let commands = names.iter().filter_map(|name| program.find_subcommand(name)).cloned();
+        let commands = commands.zip(0..).map(|(command, place)| command.display_order(place));
+        let mut group = Command::new("group")
+            .subcommands(commands)
+            .disable_help_subcommand(true)
+            .help_template("{subcommands}");
+        let _ = writeln!(lists, "{style}{heading}:{style:#}\n{}", group.render_help().ansi());
+    }
+    program.help_template(format!(
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{lists}{style}Examples:{style:#}\n{EXAMPLES}\n\n\
+         {style}Flags of every command:{style:#}\n{{options}}{{after-help}}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{CommandFactory, Parser};
+
+    use super::*;
+    use crate::cli::Cli;
+
+    #[test]
+    fn each_command_is_in_one_group() {
+        let program = Cli::command();
+        let mut shown =
+            Vec::from_iter(program.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name));
+        let mut listed = GROUPS.map(|(_, names)| names).concat();
+        shown.sort_unstable();
+        listed.sort_unstable();
+        assert_eq!(listed, shown);
+        let help = Cli::read(["bramah".into(), "--help".into()]).unwrap_err().to_string();
+        assert!(help.contains("Operate:\n  status ") && help.contains("--addresses"), "{help}");
+    }
+
+    #[test]
+    fn the_examples_parse() {
+        for line in EXAMPLES.lines() {
+            let parsed = Cli::try_parse_from(line.split('#').next().unwrap().split_whitespace());
+            assert!(parsed.err().is_none_or(|error| !error.use_stderr()), "{line}");
+        }
+    }
+
+    #[test]
+    fn listing_and_removing_have_both_spellings_everywhere() {
+        let mut commands = vec![Cli::command()];
+        while let Some(command) = commands.pop() {
+            for [long, short] in [["list", "ls"], ["remove", "rm"]] {
+                let [long, short] =
+                    [long, short].map(|name| command.find_subcommand(name).map(Command::get_name));
+                assert_eq!(long, short, "in {}", command.get_name());
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+        assert_eq!(Cli::command().find_subcommand("snapshot").unwrap().get_name(), "backup");
+    }
+}

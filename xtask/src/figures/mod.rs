@@ -1,0 +1,60 @@
+//! The measured figures of the README and the manual. They are in one file, from which the tables and the chart are made.
+
+mod measurement;
+mod chart;
+mod tables;
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+
+pub(crate) use self::measurement::Measurement;
+
+const DATA: &str = "docs/figures.json";
+const CHART: &str = "docs/pictures/beside-etcd.svg";
+const PAGES: [&str; 2] = ["README.md", "docs/benchmarks.md"];
+
+fn read(root: &Path, file: &str) -> Result<String> {
+    fs::read_to_string(root.join(file)).with_context(|| format!("cannot read {file}"))
+}
+
+fn data(root: &Path) -> Result<Value> {
+    serde_json::from_str(&read(root, DATA)?).with_context(|| format!("{DATA} is malformed"))
+}
+
+/// Replaces these measurements in the data file. `method` says how they were made.
+pub(crate) fn record(root: &Path, measured: &[(&str, Measurement)], method: &Value) -> Result<()> {
+    let mut data = data(root)?;
+    for (key, measurement) in measured {
+        data[key] = measurement.to_json();
+        data[key]["method"] = method.clone();
+    }
+    let lines =
+        data.as_object().context("no measurements")?.iter().map(|(key, one)| format!("  \"{key}\": {one}"));
+    fs::write(root.join(DATA), format!("{{\n{}\n}}\n", Vec::from_iter(lines).join(",\n")))?;
+    write(root)
+}
+
+/// Each file that shows figures, with the contents that it should have.
+fn generated(root: &Path) -> Result<Vec<(&'static str, String)>> {
+    let data = data(root)?;
+    let mut files = vec![(CHART, chart::draw(&data))];
+    for page in PAGES {
+        files.push((page, tables::filled(&read(root, page)?, &data).with_context(|| page)?));
+    }
+    Ok(files)
+}
+
+pub(crate) fn write(root: &Path) -> Result<()> {
+    generated(root)?.into_iter().try_for_each(|(file, text)| Ok(fs::write(root.join(file), text)?))
+}
+
+pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
+    let outdated =
+        generated(root)?.into_iter().filter(|(file, text)| read(root, file).ok().as_ref() != Some(text));
+    Ok(outdated
+        .map(|(file, _)| format!("{file}:1: its figures differ from {DATA}: run `cargo xtask docs`"))
+        .collect())
+}
