@@ -15,7 +15,7 @@ const ROWS: [(&str, &str); 5] = [
 ];
 
 const LEFT: f64 = 235.0;
-const LONGEST_BAR: f64 = 330.0;
+const LONGEST_BAR: f64 = 290.0;
 const TOP: usize = 44;
 const ROW_HEIGHT: usize = 50;
 
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn bars_are_in_proportion_within_a_row() {
         let svg = draw(&json!({ "write_1": Measurement::PerSecond([1_000.0, 2_000.0]).to_json() }));
-        for part in ["width='330.0'", "Bramah: 2,000/s", "width='165.0'", "etcd: 1,000/s", "2.0 × as many"] {
+        for part in ["width='290.0'", "Bramah: 2,000/s", "width='145.0'", "etcd: 1,000/s", "2.0 × as many"] {
             assert!(svg.contains(part), "{part} is not in {svg}");
         }
     }

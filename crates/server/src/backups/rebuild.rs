@@ -80,7 +80,7 @@ impl StoredHistory {
             .histories()
             .await?
             .into_iter()
-            .filter(|it| it.cell() == self.cell() && began(it) > began(self));
+            .filter(|it| it.cell() == self.cell() && it.id() != self.id() && began(it) >= began(self));
         let of_successor = match others.max_by_key(began) {
             Some(successor) => successor.last_commitments().await,
             None => None,
