@@ -81,6 +81,9 @@ async fn few_entries_wait_for_a_hung_disk() {
     let log = LogOptions { queue_bytes: 16 << 20, ..LogOptions::default() };
     let gated = start(Tuning { log, ..Tuning::default() }).await;
     let leader_id = gated.trio.leader_id().await;
+    // The leader sends entries ahead only to a follower that has acknowledged one.
+    write(gated.trio.cell(leader_id), 0, 1).await.expect("it fits");
+    gated.trio.digests().await;
     for (round, id) in [gated.trio.follower_id().await, leader_id].into_iter().enumerate() {
         let (leader, hung) = (gated.trio.cell(leader_id), gated.trio.cell(id));
         hung.report_memory(LIMIT, TIGHT);
