@@ -24,6 +24,8 @@ struct Entries {
     leases: Vec<sessions::Record>,
     /// The leases that their clients have asked to revoke.
     revoked: BTreeSet<i64>,
+    /// The leases that have ended before their client learned of them.
+    unheard_of: BTreeSet<i64>,
     /// The last entry of the newest state that was sampled, and its leases.
     applied: u64,
     alive: BTreeSet<i64>,
@@ -39,6 +41,9 @@ impl Entries {
     }
 
     fn note_lease_gone(&mut self, id: i64, at: u64) {
+        if self.leases.iter().all(|record| record.session != id as u64) {
+            self.unheard_of.insert(id);
+        }
         if !self.revoked.contains(&id) {
             self.note_lease(id, at, sessions::Event::Expired);
         }
@@ -61,7 +66,14 @@ impl Journal {
             let revision = revision.or_insert(Revision { seen: at, changes: Vec::new() });
             revision.changes.push(Change { key: version.key.clone(), put });
         }
-        let alive = keyspace.leases().iter().map(|(id, _)| id).collect();
+        let alive: BTreeSet<i64> = keyspace.leases().iter().map(|(id, _)| id).collect();
+        // A replica that passes a grant on to etcd repeats it if a switch comes between.
+        for id in entries.unheard_of.extract_if(.., |id| alive.contains(id)) {
+            let is_end = |it: &sessions::Record| {
+                it.session == id as u64 && matches!(it.event, sessions::Event::Expired)
+            };
+            entries.leases.retain(|record| !is_end(record));
+        }
         for id in &std::mem::replace(&mut entries.alive, alive) - &entries.alive {
             entries.note_lease_gone(id, at);
         }

@@ -212,6 +212,15 @@ fn clients_run_through_the_switches_of_a_move_from_etcd() {
 }
 
 #[test]
+fn a_grant_that_a_switch_has_overtaken_may_be_repeated_before_it_is_answered() {
+    if !is_full() {
+        return println!("LEFT OUT: it is slow, and needs --full");
+    }
+    let report = storm(262, &["--faults", "move"]);
+    assert!(anomalies(&report).is_empty(), "{:?}", anomalies(&report));
+}
+
+#[test]
 fn a_handle_whose_number_a_rollback_gives_out_again_loses_its_lock() {
     if !is_full() {
         return println!("LEFT OUT: it is slow, and needs --full");
