@@ -46,10 +46,11 @@ impl Keyspace {
 
     /// Until when the contenders of an operation must wait, or 0.
     pub(crate) fn end_of_wait(&self, operation: &Operation, forgotten: &ForgottenLeases) -> u64 {
-        let of_step = |step: &Step| {
-            self.contender(step, |_| !forgotten.waits.is_empty())
-                .map(|(key, ttl)| forgotten.end_for(key, ttl))
-        };
+        if forgotten.waits.is_empty() {
+            return 0;
+        }
+        let of_step =
+            |step: &Step| self.contender(step, |_| true).map(|(key, ttl)| forgotten.end_for(key, ttl));
         greatest(operation, of_step).unwrap_or(0)
     }
 
