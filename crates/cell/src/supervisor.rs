@@ -12,7 +12,7 @@ use openraft::ServerState;
 use openraft::errors::Fatal;
 use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
-use tokio::time::{sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::consensus::TypeConfig;
 use crate::policy::{
@@ -21,12 +21,16 @@ use crate::policy::{
 use crate::raft::{Leadership, role};
 use crate::replica::Replica;
 use crate::storage::disk;
+use crate::vitals::LEAST_FREE_BYTES;
 
 /// The log reports a missing leader after the first of these, and then at intervals of the second.
 const WARN: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(30));
 
 /// The log warns if syncs usually take the first of these, at intervals of the second.
 const SLOW_SYNC: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(600));
+
+/// How often the log repeats that the disk is full.
+const FULL_DISK_WARNING: Duration = Duration::from_secs(600);
 
 /// Work that takes longer than a decision, while it is under way.
 type Job = Fuse<BoxFuture<'static, ()>>;
@@ -192,12 +196,18 @@ impl Supervisor<'_> {
 
 /// Runs for as long as it is polled.
 async fn measure_free_space(replica: &Replica) {
+    let mut warned_at: Option<Instant> = None;
     loop {
         let (shared, folder) = (Arc::clone(&replica.world.disk), replica.config.data.clone());
         let measure = move || Ok((shared.free_bytes(&folder)?, shared.size_bytes(&folder)));
         let (free_bytes, size_bytes) = disk::run(&replica.world.disk, measure).await.unwrap_or_default();
         *replica.elections.vitals.free_bytes.lock() = Some(free_bytes);
         if let Some(size) = size_bytes {
+            // The log has space in reserve, so the first write that fails may come much later.
+            if free_bytes < LEAST_FREE_BYTES && warned_at.is_none_or(|at| at.elapsed() >= FULL_DISK_WARNING) {
+                tracing::warn!(free = free_bytes, "the disk is full: free some space");
+                warned_at = Some(Instant::now());
+            }
             *replica.elections.vitals.size_bytes.lock() = size_bytes;
             let state_bytes = replica.machine.read(State::memory_bytes);
             replica.log.limit_to(most_log_bytes(size, replica.machine.snapshot_bytes(), state_bytes));

@@ -94,12 +94,17 @@ fn move_there_and_back(setting: &Setting, pair: &mut Pair<'_>, name: &str, tally
     tally.step("a direct client keeps the switch from beginning", || {
         let forgotten = direct.start("forgotten", "watch history/ --prefix")?;
         forgotten.prints("PUT")?;
-        contains(
-            &format!("{:#}", pair.order("switch").err().context("the switch was made")?),
-            "watch streams: 1",
-        )
+        contains(&refusal(pair.order("switch"))?, "watch streams: 1")
     })?;
-    for order in ["switch", "switch --back"] {
+    let mut switch = "switch";
+    if let Some(root) = pair.certified_root()? {
+        switch = "switch --no-root-certificate";
+        tally.step("so does the chance of a certificate for root", || {
+            root.run("put root 1")?;
+            within(60, || contains(&refusal(pair.order("switch"))?, "--no-root-certificate"))
+        })?;
+    }
+    for order in [switch, "switch --back"] {
         tally.step("leaders are killed on both sides", || pair.kill_leaders())?;
         tally.step("a lease with many keys ends", || delete_many(&control))?;
         // A call that a killed leader had may fail only now.
@@ -110,7 +115,7 @@ fn move_there_and_back(setting: &Setting, pair: &mut Pair<'_>, name: &str, tally
             let (slowest, failed) = history.since(began);
             ensure!(failed.is_empty(), "calls have failed: {failed:?}");
             let straggler = direct.run("put straggler 1");
-            ensure!(straggler.is_err() == (order == "switch"), "a direct client was told {straggler:?}");
+            ensure!(straggler.is_err() == (order == switch), "a direct client was told {straggler:?}");
             Ok(slowest)
         })?;
         tally.notes.push(format!("{name}: during `{order}`, no call took more than {} ms", slowest.max(50)));
@@ -127,13 +132,15 @@ fn move_there_and_back(setting: &Setting, pair: &mut Pair<'_>, name: &str, tally
     })
 }
 
+fn refusal(answer: Result<String>) -> Result<String> {
+    answer.err().map(|error| format!("{error:#}")).context("the command has succeeded")
+}
+
 fn lose_cell(pair: &mut Pair<'_>, [direct, control]: [&Control; 2]) -> Result<()> {
     // This compares both sides.
     pair.order("switch --force")?;
-    contains(
-        &format!("{:#}", pair.unfence().err().context("the fence of a running cell was lifted")?),
-        "still uses",
-    )?;
+    pair.cell.running().try_for_each(|(_, replica)| replica.suspend())?;
+    contains(&refusal(pair.unfence())?, "still accepts connections")?;
     pair.cell.kill_all();
     pair.unfence()?;
     direct.run("put alone 1")?;

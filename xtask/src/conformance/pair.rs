@@ -98,6 +98,20 @@ impl<'a> Pair<'a> {
         ))
     }
 
+    /// An application at etcd with a certificate for `root`, if etcd accepts one.
+    pub(super) fn certified_root(&self) -> Result<Option<Control>> {
+        let root = || {
+            self.setting.bramah("cert user root")?;
+            Ok(self.at_secured_etcd()?.with_flags("--cacert ca.pem --cert root.pem --key root.pem"))
+        };
+        self.is_secured.then(root).transpose()
+    }
+
+    fn at_secured_etcd(&self) -> Result<Control> {
+        let urls = Vec::from_iter(self.etcd.members.iter().map(|it| format!("https://{}", it.advertised)));
+        Control::new(self.setting, &urls.join(","))
+    }
+
     pub(super) fn unfence(&self) -> Result<String> {
         let password = Path::new(CREDENTIALS).join("fence-password");
         self.run(&format!(
@@ -117,10 +131,8 @@ impl<'a> Pair<'a> {
         if !self.is_secured {
             return Ok([Control::new(self.setting, &self.etcd.urls())?, at_cell]);
         }
-        let urls =
-            Vec::from_iter(self.etcd.members.iter().map(|it| format!("https://{}", it.advertised))).join(",");
         Ok([
-            Control::new(self.setting, &urls)?.with_flags(&format!("{CERTIFIED} {APPLICATION}")),
+            self.at_secured_etcd()?.with_flags(&format!("{CERTIFIED} {APPLICATION}")),
             at_cell.with_flags(APPLICATION),
         ])
     }

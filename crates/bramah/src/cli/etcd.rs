@@ -52,6 +52,9 @@ pub enum EtcdCommand {
         /// Switch although clients may still use etcd directly
         #[arg(long, conflicts_with = "back")]
         force: bool,
+        /// State that no application has a client certificate for the name root, which would pass the fence
+        #[arg(long, conflicts_with = "back")]
+        no_root_certificate: bool,
         /// The etcd user to authenticate as.
         #[command(flatten)]
         user: EtcdUser,
@@ -70,7 +73,7 @@ pub enum EtcdCommand {
         /// The etcd.
         #[command(flatten)]
         source: EtcdSource,
-        /// Go on although a cell still uses this etcd
+        /// Go on although a replica may still run
         #[arg(long)]
         force: bool,
     },

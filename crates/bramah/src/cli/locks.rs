@@ -222,6 +222,7 @@ pub enum SessionCommand {
         session: u64,
     },
     /// End a session, and wait until its client has given up its locks or its lease has run out
+    #[command(visible_aliases = ["remove", "rm"])]
     End {
         /// The session ID
         #[arg(value_parser = input::number)]

@@ -55,7 +55,8 @@ fn a_cell_is_checked_while_it_runs() {
     let data = cell.folder.path().join("replica-1");
     // A replica reports a problem while a sync stalls.
     let are_well = |findings: &Vec<Value>| {
-        let of_replicas = |finding: &&Value| finding["check"] == "ports" || finding["check"] == "members";
+        let of_replicas =
+            |finding: &&Value| ["ports", "replica", "members"].iter().any(|it| finding["check"] == *it);
         findings.iter().filter(of_replicas).all(|finding| finding["verdict"] == "PASS")
     };
     let findings = look_until(|| check(&cell.layout, 1, &data, &[]).1, are_well);

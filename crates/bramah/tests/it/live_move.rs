@@ -9,6 +9,7 @@ use bramah_etcd::moving::Upstream;
 use bramah_etcd::pb::watch_request::RequestUnion;
 use bramah_etcd::{Client, Status, pb};
 use prost::Message;
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::etcd_commands::await_keyspace;
@@ -132,7 +133,11 @@ fn a_rehearsal_is_discarded_and_a_lifted_fence_stops_the_cell() {
     let password = cell.folder.path().join("credentials/_etcd/fence-password");
     let as_fence = ["--from-user", "bramah-fence", "--from-password-file", password.to_str().unwrap()];
     assert_fails(&cell.run(&["etcd", "unfence", "--from", &address]), 1, &["--from-user bramah-fence"]);
-    cell.json(&[&["etcd", "unfence", "--from", &address], &as_fence[..]].concat());
+    let unfence = [&["etcd", "unfence", "--from", &address], &as_fence[..]].concat();
+    cell.replicas[0].signal(Signal::STOP);
+    assert_fails(&cell.run(&unfence), 1, &[&cell.layout.addresses(), "still accepts connections", "--force"]);
+    cell.replicas[0].signal(Signal::CONT);
+    cell.json(&[&unfence[..], &["--force"]].concat());
     put(&etcd, "open", 0).unwrap();
     assert_eq!(look_until(|| move_of(&cell), |it| it["state"] != "leading")["state"], "unfenced");
     put(&cell, "second", 0).unwrap_err();

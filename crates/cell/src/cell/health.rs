@@ -14,9 +14,7 @@ use crate::pressure::ViewPermit;
 use crate::raft::RESTART_TO_INSTALL;
 use crate::storage::data_folder::Repairs;
 use crate::storage::log::Space;
-
-/// A disk with less free space counts as full, even if no write has failed yet.
-const LEAST_FREE_BYTES: u64 = 64 << 10;
+use crate::vitals::LEAST_FREE_BYTES;
 
 impl Cell {
     /// Reports how many bytes of memory this process may use, and how many it uses. Call it at least once a second, and more

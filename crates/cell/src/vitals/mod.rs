@@ -23,6 +23,9 @@ use crate::policy::{Ailment, Disk, Log, Peer, Role, State, View};
 use crate::raft::CellRaft;
 use crate::storage::log::Space;
 
+/// A disk with less free space counts as full, even if no write has failed yet.
+pub(crate) const LEAST_FREE_BYTES: u64 = 64 << 10;
+
 pub(crate) struct Vitals {
     pub(crate) raft: CellRaft,
     pub(crate) network: PeerNetwork,

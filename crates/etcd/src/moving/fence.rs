@@ -1,7 +1,8 @@
 //! Closes an etcd to everybody but one user, by means of its Auth (guarantee V-6).
 //!
 //! An alarm would also block that user. How to undo the fence is stored in etcd, as the key of a permission, because a key would
-//! make a revision. So the fence can be lifted without the cell. Each function can be repeated after an interruption.
+//! make a revision. So the fence can be lifted without the cell. Further permissions hold the addresses of the replicas, which must have
+//! stopped by then. Each function can be repeated after an interruption.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -23,6 +24,9 @@ pub const NAME: &str = "bramah-fence";
 
 /// How many changes are under way at once, so that they share etcd's syncs.
 const AT_ONCE: usize = 64;
+
+/// Precedes the address of a replica in the key of a permission. No [`Before`] begins with this byte.
+const REPLICA: u8 = 0xff;
 
 /// Auth as it was. The order of the fields is part of the stored format.
 #[derive(Serialize, Deserialize)]
@@ -106,13 +110,17 @@ pub async fn has_auth(etcd: &Upstream, auth: &Auth, revision: u64) -> Result<boo
     Ok(is_equal)
 }
 
-/// Records the Auth that etcd has, and adds the user with this password. That keeps nobody out yet.
-pub async fn prepare(etcd: &Upstream, auth: &Auth, password: &str) -> Result<(), Status> {
+/// Records the Auth that etcd has and the replicas, and adds the user with this password. That keeps nobody out yet.
+pub async fn prepare(
+    etcd: &Upstream,
+    auth: &Auth,
+    password: &str,
+    replicas: &[String],
+) -> Result<(), Status> {
     let before = Before::of(auth);
     unless(Error::RoleExists, etcd.call(ROLE_ADD, &name(NAME)).await)?;
-    let key = postcard::to_stdvec(&before).expect("it can be encoded").into();
-    let perm = Some(pb::Permission { key, ..Default::default() });
-    etcd.call(ROLE_GRANT_PERMISSION, &pb::GrantPermissionRequest { name: NAME.to_owned(), perm }).await?;
+    record(etcd, postcard::to_stdvec(&before).expect("it can be encoded")).await?;
+    confirm(etcd, replicas).await?;
     for user in [NAME, ROOT].into_iter().filter(|user| *user == NAME || !before.is_enabled) {
         let request =
             pb::UserAddRequest { name: user.to_owned(), password: password.to_owned(), ..Default::default() };
@@ -149,28 +157,53 @@ pub async fn keeps_out(etcd: &Upstream) -> Result<bool, Status> {
     }
 }
 
-async fn recorded(etcd: &Upstream) -> Result<Option<Before>, Status> {
-    match etcd.call(ROLE_GET, &note()).await {
-        Err(status) if status == Error::RoleNotFound.into() => Ok(None),
-        result => Ok(result?.perm.first().and_then(|record| postcard::from_bytes(&record.key).ok())),
-    }
+async fn record(etcd: &Upstream, key: Vec<u8>) -> Result<(), Status> {
+    let perm = Some(pb::Permission { key: key.into(), ..Default::default() });
+    etcd.call(ROLE_GRANT_PERMISSION, &pb::GrantPermissionRequest { name: NAME.to_owned(), perm })
+        .await
+        .map(drop)
+}
+
+/// Auth as it was, and the addresses of the replicas. `None` without a fence.
+async fn recorded(etcd: &Upstream) -> Result<Option<(Before, Vec<String>)>, Status> {
+    let records = match etcd.call(ROLE_GET, &note()).await {
+        Err(status) if status == Error::RoleNotFound.into() => return Ok(None),
+        result => result?.perm,
+    };
+    let addresses = records.iter().filter_map(|it| it.key.strip_prefix(&[REPLICA]));
+    let replicas = addresses.map(|it| String::from_utf8_lossy(it).into_owned()).collect();
+    Ok(records.iter().find_map(|it| postcard::from_bytes(&it.key).ok()).map(|before| (before, replicas)))
 }
 
 /// Whether etcd has a fence, or a part of one.
 pub async fn exists(etcd: &Upstream) -> Result<bool, Status> {
-    Ok(recorded(etcd).await?.is_some())
+    confirm(etcd, &[]).await
 }
 
-/// Undoes all of that, and asks `confirm` before each step. etcd 3.4 needs the password of `root` in plain text. Returns false if
+/// The same for a cell that relies on the fence. Records those of its replicas that are new.
+pub async fn confirm(etcd: &Upstream, replicas: &[String]) -> Result<bool, Status> {
+    let Some((_, known)) = recorded(etcd).await? else { return Ok(false) };
+    for address in replicas.iter().filter(|it| !known.contains(it)) {
+        record(etcd, [&[REPLICA], address.as_bytes()].concat()).await?;
+    }
+    Ok(true)
+}
+
+/// The client addresses of all replicas that have relied on the fence.
+pub async fn replicas(etcd: &Upstream) -> Result<Vec<String>, Status> {
+    Ok(recorded(etcd).await?.map(|(_, replicas)| replicas).unwrap_or_default())
+}
+
+/// Undoes all of that, and asks `may_go_on` before each step. etcd 3.4 needs the password of `root` in plain text. Returns false if
 /// `root` keeps the password of the fence for lack of it.
 pub async fn lift<F: Future<Output = Result<(), Status>>>(
     etcd: &Upstream,
     root_password: Option<&str>,
-    confirm: impl Fn() -> F,
+    may_go_on: impl Fn() -> F,
 ) -> Result<bool, Status> {
     let mut is_complete = true;
-    if let Some(before) = recorded(etcd).await? {
-        confirm().await?;
+    if let Some((before, _)) = recorded(etcd).await? {
+        may_go_on().await?;
         if !before.is_enabled {
             etcd.call(AUTH_DISABLE, &pb::Empty {}).await?;
         }
@@ -183,11 +216,11 @@ pub async fn lift<F: Future<Output = Result<(), Status>>>(
             };
             is_complete = request.is_some();
             if let Some(request) = request {
-                confirm().await?;
+                may_go_on().await?;
                 etcd.call(USER_CHANGE_PASSWORD, &request).await?;
             }
         }
-        confirm().await?;
+        may_go_on().await?;
         let grants =
             stream::iter(before.revoked()).map(|(user, role)| async move { grant(etcd, &user, &role).await });
         grants.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
@@ -197,7 +230,7 @@ pub async fn lift<F: Future<Output = Result<(), Status>>>(
             revoke(etcd, ROOT.to_owned(), ROOT.to_owned()).await?;
         }
     }
-    confirm().await?;
+    may_go_on().await?;
     unless(Error::RoleNotFound, etcd.call(ROLE_DELETE, &note()).await)?;
     unless(Error::UserNotFound, etcd.call(USER_DELETE, &name(NAME)).await).map(|()| is_complete)
 }

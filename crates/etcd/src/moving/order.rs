@@ -12,7 +12,7 @@ const MARKER: u8 = 0x7f;
 #[allow(missing_docs, reason = "the fields are the flags of the commands")]
 pub enum Order {
     Follow { addresses: Vec<String> },
-    Switch { force: bool },
+    Switch { force: bool, no_root_certificate: bool },
     SwitchBack,
     Finish { discard: bool },
 }

@@ -43,7 +43,7 @@ pub(super) async fn findings(
     if let Some(Ok(Answer { status, .. })) = answer
         && (status.cell.as_str(), status.replica) == (settings.cell.as_str(), settings.replica)
     {
-        let mut findings = vec![running(settings, status)];
+        let mut findings = running(&settings.clients_listen, status);
         if let Some(address) = local_address(&settings.peers_listen, limit).await
             && let Err(error) = connect(&address.to_string(), limit).await
         {
@@ -79,18 +79,14 @@ pub(super) async fn findings(
     findings
 }
 
-fn running(settings: &Settings, status: &bramah_client::ReplicaStatus) -> Finding {
+fn running(address: &str, status: &bramah_client::ReplicaStatus) -> Vec<Finding> {
     let up = duration(Duration::from_millis(status.uptime_ms));
-    let found = format!(
-        "this replica has been running at {} for {up}, and is a {}",
-        settings.clients_listen, status.role
-    );
-    match status.trouble.as_str() {
-        "" => Finding::pass(CHECK, found),
-        trouble => {
-            Finding::fail(CHECK, format!("{found}, but has a problem: {trouble}"), "see `bramah status`")
-        }
+    let found = format!("this replica has been running at {address} for {up}, and is a {}", status.role);
+    let mut findings = vec![Finding::pass(CHECK, found)];
+    if !status.trouble.is_empty() {
+        findings.push(Finding::fail("replica", &status.trouble, "see `bramah status`"));
     }
+    findings
 }
 
 /// Binds the port without listening, so that no client can connect meanwhile.
@@ -124,6 +120,14 @@ fn judged(setting: &str, address: &str, free: io::Result<()>) -> Finding {
 mod tests {
     use super::super::finding::Verdict::{Fail, Pass};
     use super::*;
+
+    #[test]
+    fn a_problem_of_the_replica_is_not_one_of_its_ports() {
+        let mut status = bramah_client::ReplicaStatus::default();
+        status.trouble = "the disk is full".to_owned();
+        let findings = running("127.0.0.1:7501", &status).into_iter().map(|it| (it.check, it.verdict));
+        assert_eq!(Vec::from_iter(findings), [("ports", Pass), ("replica", Fail)]);
+    }
 
     #[tokio::test]
     async fn a_port_is_free_until_somebody_listens() {

@@ -26,8 +26,8 @@ pub async fn run(shared: &Shared, command: EtcdCommand) -> Result<(), Failure> {
         EtcdCommand::Import(args) => import::run(shared, &args).await,
         EtcdCommand::Follow(source) => moving::follow(shared, &source.from, &source.access).await,
         EtcdCommand::Switch { back: true, user, .. } => moving::order(shared, &user, Order::SwitchBack).await,
-        EtcdCommand::Switch { force, user, .. } => {
-            moving::order(shared, &user, Order::Switch { force }).await
+        EtcdCommand::Switch { force, no_root_certificate, user, .. } => {
+            moving::order(shared, &user, Order::Switch { force, no_root_certificate }).await
         }
         EtcdCommand::Finish { discard, user } => {
             moving::order(shared, &user, Order::Finish { discard }).await

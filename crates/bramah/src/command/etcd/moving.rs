@@ -1,13 +1,16 @@
 //! `bramah etcd follow`, `switch`, `finish` and `unfence`. The cell carries a switch out by itself, so these only begin it and wait.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_etcd::methods::{IMPORT, MEMBER_LIST};
 use bramah_etcd::moving::{Order, Upstream, fence, is_used_by_cell};
 use bramah_etcd::pb;
+use futures_util::future::join_all;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::{Connection, is_denied, read_secret, transport};
 use super::status::{move_json, newest};
@@ -22,6 +25,7 @@ const CHECKING_LIMIT: Duration = Duration::from_secs(150);
 /// How long the cell may take for a switch, or to give it up.
 const SWITCH_LIMIT: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CONNECT_LIMIT: Duration = Duration::from_secs(3);
 
 pub(super) async fn follow(shared: &Shared, url: &EtcdUrl, args: &EtcdAccess) -> Result<(), Failure> {
     let etcd = source::connect(shared, args, url).await?;
@@ -141,20 +145,40 @@ pub(super) async fn unfence(
     let members = members(&connection, args, url).await.unwrap_or_else(|_| vec![url.address.clone()]);
     let members = members.iter().map(|it| it.trim_start_matches("https://").to_owned()).collect();
     let etcd = Upstream::new(Arc::new(transport(&source::tls(args, url))?), members, vec![login]);
-    if !force && is_used_by_cell(&etcd, source::has_tls(args, url)).await {
-        return Err(Failure::refused("a cell still uses this etcd, so both sides could accept writes")
-            .with_next("run `bramah etcd switch --back`, or stop all replicas of the cell; give --force if it only follows"));
+    let failure = |status| match is_denied(&status) {
+        true => connection.failure(&status).with_next(
+            "give --from-user bramah-fence, and --from-password-file with the password of the fence",
+        ),
+        false => connection.failure(&status),
+    };
+    if !force {
+        let replicas = fence::replicas(&etcd).await.map_err(failure)?;
+        let mut signs =
+            Vec::from_iter(join_all(replicas.iter().map(|it| sign_of_life(it))).await.into_iter().flatten());
+        if signs.is_empty() && is_used_by_cell(&etcd, source::has_tls(args, url)).await {
+            signs.push("a cell still uses this etcd".to_owned());
+        }
+        if !signs.is_empty() {
+            return Err(Failure::refused(format!("both sides could accept writes: {}", signs.join("; "))).with_next(
+                "run `bramah etcd switch --back`, or kill all replicas; give --force if their machines are off, or if the cell is not in charge",
+            ));
+        }
     }
-    let is_complete =
-        fence::lift(&etcd, None, || async { Ok(()) }).await.map_err(|status| match is_denied(&status) {
-            true => connection.failure(&status).with_next(
-                "give --from-user bramah-fence, and --from-password-file with the password of the fence",
-            ),
-            false => connection.failure(&status),
-        })?;
+    let is_complete = fence::lift(&etcd, None, || async { Ok(()) }).await.map_err(failure)?;
     let text = match is_complete {
         true => "etcd has no fence",
         false => "etcd has no fence, but root still has its password: run `etcdctl user passwd root`",
     };
     Printer { json: shared.is_json() }.answer(text, json!({ "root_password_restored": is_complete }))
+}
+
+/// Only a machine that refuses the connection shows that the replica has ended. It would then check the fence before it serves again.
+async fn sign_of_life(replica: &str) -> Option<String> {
+    match timeout(CONNECT_LIMIT, TcpStream::connect(replica)).await {
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => None,
+        Ok(Ok(_)) => Some(format!("the replica at {replica} still accepts connections")),
+        Ok(Err(_)) | Err(_) => {
+            Some(format!("the replica at {replica} cannot be reached, and may only be cut off"))
+        }
+    }
 }

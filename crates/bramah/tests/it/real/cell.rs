@@ -241,7 +241,7 @@ impl RealCell {
         self.replicas[replica - 1].as_mut().is_some_and(Replica::is_running)
     }
 
-    fn process(&self, replica: Host) -> &Replica {
+    pub(crate) fn process(&self, replica: Host) -> &Replica {
         self.replicas[replica - 1].as_ref().expect("it was started")
     }
 

@@ -25,6 +25,11 @@ async fn a_cell_whose_disk_is_full_refuses_writes_until_there_is_space() {
     let reader = cell.client().await;
 
     check_refusal(&cell, &load).await;
+    eventually("the log says so", async || {
+        cell.disks[0].fill();
+        cell.process(1).log().contains("the disk is full: free some space")
+    })
+    .await;
     check_reads(&cell, &reader).await;
 
     cell.kill(1);

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bramah_etcd::Status;
-use bramah_etcd::methods::{ALARM, STATUS, USER_LIST};
+use bramah_etcd::methods::{ALARM, MEMBER_LIST, STATUS, USER_LIST};
 use bramah_etcd::moving::{Order, direct_clients, fence};
 use bramah_etcd::pb;
 use bramah_machine::State;
@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use super::record::refusal;
 use crate::etcd::audit::report_order;
+use crate::etcd::linked::Connections;
 use crate::etcd::service::{Etcd, Handler};
 use crate::etcd::writer::CALL_LIMIT;
 use crate::front::LOOK_EVERY;
@@ -51,7 +52,9 @@ impl Handler {
         };
         let operation = match order {
             Order::Follow { addresses } => etcd.begin_move(addresses).await.map(|()| "etcd_follow"),
-            Order::Switch { force } => etcd.switch(&*link()?, force).await.map(|()| "etcd_switch"),
+            Order::Switch { force, no_root_certificate } => {
+                etcd.switch(&*link()?, force, no_root_certificate).await.map(|()| "etcd_switch")
+            }
             Order::SwitchBack => etcd.switch_back(&*link()?).await.map(|()| "etcd_switch_back"),
             Order::Finish { discard } => {
                 etcd.finish(etcd.link().as_deref(), discard).await.map(|()| "etcd_finish")
@@ -84,6 +87,12 @@ fn wrong_state(link: &Link) -> Status {
     })
 }
 
+/// Other clients may use other URLs than the cell.
+async fn may_accept_certificates(etcd: &Connections) -> Result<bool, Status> {
+    let members = etcd.outside.call(MEMBER_LIST, &pb::MemberListRequest::default()).await?.members;
+    Ok(etcd.has_tls || members.iter().flat_map(|it| &it.client_ur_ls).any(|url| url.starts_with("https://")))
+}
+
 impl Etcd {
     async fn begin_move(&self, addresses: Vec<String>) -> Result<(), Status> {
         if !(1..=MAX_ADDRESSES).contains(&addresses.len())
@@ -105,13 +114,7 @@ impl Etcd {
         let status = etcd.outside.call(STATUS, &pb::Empty {}).await?;
         let (cluster, has) =
             (status.header.unwrap_or_default().cluster_id, |name| users.iter().any(|user| user == name));
-        let obstacle = if self
-            .front
-            .cell
-            .members()
-            .iter()
-            .any(|(_, member, _)| addresses[0].trim_start_matches("https://") == member.client_address)
-        {
+        let obstacle = if self.replicas().iter().any(|it| it == addresses[0].trim_start_matches("https://")) {
             "these are the addresses of the cell itself"
         } else if has(fence::NAME) || fence::exists(&etcd.outside).await? {
             "etcd has the fence of another move; lift it with `bramah etcd unfence`"
@@ -125,7 +128,7 @@ impl Etcd {
         Err(refusal(obstacle))
     }
 
-    async fn switch(&self, link: &Link, force: bool) -> Result<(), Status> {
+    async fn switch(&self, link: &Link, force: bool, no_root_certificate: bool) -> Result<(), Status> {
         match link.phase {
             Phase::Following => {}
             Phase::Preparing | Phase::Switching | Phase::Leading | Phase::Returning => return Ok(()),
@@ -139,18 +142,17 @@ impl Etcd {
             ));
         }
         self.check_both_sides(link).await?;
-        let mut found = if force { Vec::new() } else { direct_clients(&etcd.outside, etcd.has_tls).await };
-        // Without a password, root can only have been used with a certificate.
-        let has_certified_root =
-            auth.is_enabled() && auth.user(ROOT).is_ok_and(|root| root.password.is_none());
-        found.extend(
-            (has_certified_root && !force).then(|| "a certificate for root passes the fence".to_owned()),
-        );
+        let found = if force { Vec::new() } else { direct_clients(&etcd.outside, etcd.has_tls).await };
         if !found.is_empty() {
             let found = found.join("; ");
             return Err(refusal(format_args!(
                 "clients may still use etcd directly ({found}); move them to the cell, or give --force"
             )));
+        }
+        if !force && !no_root_certificate && may_accept_certificates(&etcd).await? {
+            return Err(refusal(
+                "etcd uses TLS, and no fence keeps out a certificate for the name root; if no application has one, give --no-root-certificate",
+            ));
         }
         self.enter(link.turn, Phase::Preparing, "").await
     }

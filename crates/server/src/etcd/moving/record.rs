@@ -83,6 +83,11 @@ impl Etcd {
         self.connections().await
     }
 
+    /// The client addresses of the members, which the fence records.
+    pub(super) fn replicas(&self) -> Vec<String> {
+        self.front.cell.members().into_iter().map(|(_, member, _)| member.client_address).collect()
+    }
+
     pub(super) fn revision(&self) -> i64 {
         self.front.cell.read(|state| state.keyspace().store().revision())
     }

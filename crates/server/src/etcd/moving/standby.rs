@@ -48,6 +48,7 @@ fn differs(revision: i64) -> Stop {
 
 /// What the leader knows of etcd.
 struct Standby<'a> {
+    cell: &'a Etcd,
     etcd: &'a Upstream,
     revision: i64,
     compacted: i64,
@@ -72,7 +73,7 @@ impl Etcd {
         self.barrier().await?;
         let etcd = self.connections().await?;
         let (revision, leases) = (self.revision_of_etcd(&etcd).await?, leases::ids(&etcd.inside).await?);
-        let mut standby = Standby { etcd: &etcd.inside, revision, compacted: -1, leases };
+        let mut standby = Standby { cell: self, etcd: &etcd.inside, revision, compacted: -1, leases };
         standby.check_fence().await?;
         // etcd may have made a revision while no leader renewed its leases.
         let store = self.linked_keyspace()?.1.store().clone();
@@ -165,7 +166,7 @@ impl Etcd {
 
 impl Standby<'_> {
     async fn check_fence(&self) -> Result<(), Stop> {
-        if fence::exists(self.etcd).await? { Ok(()) } else { Err(Stop::Unfenced) }
+        if fence::confirm(self.etcd, &self.cell.replicas()).await? { Ok(()) } else { Err(Stop::Unfenced) }
     }
 
     async fn write(&mut self, guard: Compare, changes: Vec<Change>, keyspace: &Keyspace) -> Result<(), Stop> {

@@ -129,7 +129,8 @@ async fn follow(application: Application, addresses: Vec<String>, totals: Totals
 async fn switch_back_and_forth(application: Application, switches: Arc<AtomicU64>, pause_ms: u64) {
     let (mut connection, mut random) =
         (Connection::new(&application, 0), StdRng::seed_from_u64(application.seed));
-    let orders = [Order::Switch { force: true }, Order::SwitchBack].map(|order| order.request());
+    let orders = [Order::Switch { force: true, no_root_certificate: false }, Order::SwitchBack]
+        .map(|order| order.request());
     while !application.stopping.load(Relaxed) {
         let order = &orders[switches.load(Relaxed) as usize % orders.len()];
         if send(&mut connection, order).await.is_ok() {
