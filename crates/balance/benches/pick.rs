@@ -1,4 +1,5 @@
 //! Measures the time of a pick, and the memory of each instance, for growing numbers of instances.
+//! A pick includes the start and the end of its call. With 100,000 instances, cache misses take most of it.
 //!
 //! ```text
 //! cargo bench -p bramah-balance

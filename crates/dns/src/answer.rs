@@ -94,6 +94,7 @@ impl Responder {
         let found = table.find(&query.name);
         let internet = matches!(query.class, CLASS_IN | CLASS_ANY);
         let of_queries = (kind::FIRST_OF_QUERIES..kind::ANY).contains(&query.kind);
+        // Other classes and query-only types, such as zone transfers, are refused and never forwarded.
         if !internet || of_queries || matches!(found, Lookup::Outside) {
             return self.refuse(message, query, table, internet && !of_queries);
         }

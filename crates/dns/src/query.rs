@@ -95,6 +95,7 @@ pub(crate) fn parse(packet: &[u8]) -> Result<Query<'_>, QueryError> {
     if flags & flag::RESPONSE != 0 {
         return Err(QueryError::NoQuery);
     }
+    // Updates and notifications get NOTIMP.
     if flags & flag::OPCODE != 0 {
         return Err(QueryError::Code(code::NOT_IMPLEMENTED));
     }

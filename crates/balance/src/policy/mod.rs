@@ -106,7 +106,7 @@ const MAX_COMPARED: usize = 32;
 ///
 /// Comparing 32 instances takes three to four times as long as comparing two, and reduces tail latency. For
 /// ten times as many instances it takes ten times as long, while two choices take the same time for any
-/// number (`docs/balancing.md` has the measurements).
+/// number (`docs/benchmarks.md` has the measurements).
 pub fn default_policy(count: usize, seed: u64) -> Box<dyn Policy> {
     if count <= MAX_COMPARED {
         Box::new(LeastRequest::seeded(seed))

@@ -1,4 +1,5 @@
 //! The encoded records of one service. Each record is encoded once, whatever names lead to it.
+//! A tag therefore costs about 40 bytes for each instance that has it, and no copy of its records.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;

@@ -190,6 +190,7 @@ fn check<'a>(
         head.headers.insert(http::header::CONNECTION, http::HeaderValue::from_static("upgrade"));
         head.headers.insert(http::header::UPGRADE, protocol);
     }
+    // The instance answers `Expect`, so that it can refuse a body unsent. HTTP/2 sends the body at once.
     if expects && body.is_some() && !plan.http2 {
         head.headers.insert(http::header::EXPECT, http::HeaderValue::from_static("100-continue"));
     }
