@@ -20,6 +20,7 @@
 //! records           the subtrees that sessions may cache, from version 4 on: see `declarations.rs`
 //! records           the history and the capacity, from version 5 on: see `past.rs`
 //! records           revoked sessions and lapses of leases, from version 6 on: see `lapses.rs`
+//! records           the former holders of locks, from version 6 on: see `former_holders.rs`
 //! digest   u64 LE   XXH3-64 of all bytes before
 //! ```
 //!

@@ -13,10 +13,8 @@ use crate::support::wait;
 const WALKS: &str = include_str!("docs_walks.sh");
 
 /// Pages whose `sh` blocks need more than the binary and one machine, or only run cargo.
-const WITHOUT_WALK: [&str; 10] = [
+const WITHOUT_WALK: [&str; 8] = [
     "conformance",
-    "dashboard",
-    "discovery",
     "etcd-kubernetes",
     "etcd-patroni",
     "guarantees",
