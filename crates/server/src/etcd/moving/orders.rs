@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use bramah_cell::internal::until_state;
 use bramah_etcd::Status;
 use bramah_etcd::methods::{ALARM, MEMBER_LIST, STATUS, USER_LIST};
 use bramah_etcd::moving::{Order, direct_clients, fence};
@@ -13,7 +14,7 @@ use bramah_machine::internal::moving::{Link, MoveStep, Phase};
 use bramah_machine::keyspace::ROOT;
 use tokio::time::timeout;
 
-use super::record::refusal;
+use super::record::{OVERTAKEN, refusal};
 use crate::etcd::audit::report_order;
 use crate::etcd::linked::Connections;
 use crate::etcd::service::{Etcd, Handler};
@@ -141,7 +142,7 @@ impl Etcd {
                 "users or roles were changed in etcd; run `bramah etcd finish --discard`, and follow again",
             ));
         }
-        self.check_both_sides(link).await?;
+        self.check_both_sides().await?;
         let found = if force { Vec::new() } else { direct_clients(&etcd.outside, etcd.has_tls).await };
         if !found.is_empty() {
             let found = found.join("; ");
@@ -162,7 +163,7 @@ impl Etcd {
             Phase::Following | Phase::Draining | Phase::Opening => Ok(()),
             Phase::Preparing | Phase::Switching => self.enter(link.turn, Phase::Opening, "").await,
             Phase::Leading => {
-                self.check_both_sides(link).await?;
+                self.check_both_sides().await?;
                 self.enter(link.turn, Phase::Draining, "").await
             }
             _ => Err(wrong_state(link)),
@@ -170,7 +171,11 @@ impl Etcd {
     }
 
     /// Refuses a switch unless both sides are equal, and close together.
-    async fn check_both_sides(&self, link: &Link) -> Result<(), Status> {
+    async fn check_both_sides(&self) -> Result<(), Status> {
+        // The report of an election in etcd outlasts it.
+        let is_calm = |state: &State| state.etcd_link().is_none_or(|link| link.trouble.is_empty());
+        let _ = timeout(CALL_LIMIT, until_state(&self.front.cell, is_calm)).await;
+        let link = self.link().ok_or(OVERTAKEN)?;
         if let Some(problem) = [&link.difference, &link.trouble].into_iter().find(|it| !it.is_empty()) {
             return Err(refusal(problem));
         }
