@@ -73,6 +73,9 @@ pub enum EtcdCommand {
         /// The etcd.
         #[command(flatten)]
         source: EtcdSource,
+        /// State that all replicas are killed; the command still checks those that etcd knows
+        #[arg(long)]
+        cell_has_stopped: bool,
         /// Go on although a replica may still run
         #[arg(long)]
         force: bool,

@@ -135,7 +135,8 @@ fn a_rehearsal_is_discarded_and_a_lifted_fence_stops_the_cell() {
     assert_fails(&cell.run(&["etcd", "unfence", "--from", &address]), 1, &["--from-user bramah-fence"]);
     let unfence = [&["etcd", "unfence", "--from", &address], &as_fence[..]].concat();
     cell.replicas[0].signal(Signal::STOP);
-    assert_fails(&cell.run(&unfence), 1, &[&cell.layout.addresses(), "still accepts connections", "--force"]);
+    let refused = cell.run(&[&unfence[..], &["--cell-has-stopped"]].concat());
+    assert_fails(&refused, 1, &[&cell.layout.addresses(), "still accepts connections", "--force"]);
     cell.replicas[0].signal(Signal::CONT);
     cell.json(&[&unfence[..], &["--force"]].concat());
     put(&etcd, "open", 0).unwrap();
@@ -162,6 +163,21 @@ fn a_cell_that_restarts_while_it_is_in_charge_waits_for_etcd_or_for_the_operator
     assert_eq!(look_until(|| move_of(&cell), |it| it["state"] != "leading")["state"], "returning");
     cell.json(&["etcd", "finish"]);
     assert_eq!(put(&cell, "goes on", 0), Ok(4));
+}
+
+#[test]
+fn the_fence_of_a_killed_cell_is_lifted_only_on_the_word_of_the_operator() {
+    let (etcd, mut cell) = following();
+    cell.json(&["etcd", "switch", "--force"]);
+    cell.replicas.remove(0).kill();
+    let (address, password) =
+        (etcd.layout.addresses(), cell.folder.path().join("credentials/_etcd/fence-password"));
+    let as_fence = ["--from-user", "bramah-fence", "--from-password-file", password.to_str().unwrap()];
+    let unfence = [&["etcd", "unfence", "--from", &address], &as_fence[..]].concat();
+    assert_fails(&cell.run(&unfence), 1, &[&cell.layout.addresses(), "--cell-has-stopped"]);
+    put(&etcd, "early", 0).unwrap_err();
+    cell.json(&[&unfence[..], &["--cell-has-stopped"]].concat());
+    put(&etcd, "open", 0).unwrap();
 }
 
 #[test]

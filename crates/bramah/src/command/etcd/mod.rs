@@ -32,8 +32,8 @@ pub async fn run(shared: &Shared, command: EtcdCommand) -> Result<(), Failure> {
         EtcdCommand::Finish { discard, user } => {
             moving::order(shared, &user, Order::Finish { discard }).await
         }
-        EtcdCommand::Unfence { source, force } => {
-            moving::unfence(shared, &source.from, &source.access, force).await
+        EtcdCommand::Unfence { source, cell_has_stopped, force } => {
+            moving::unfence(shared, &source.from, &source.access, cell_has_stopped, force).await
         }
     }
 }

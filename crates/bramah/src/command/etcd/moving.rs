@@ -137,6 +137,7 @@ pub(super) async fn unfence(
     shared: &Shared,
     url: &EtcdUrl,
     args: &EtcdAccess,
+    cell_has_stopped: bool,
     force: bool,
 ) -> Result<(), Failure> {
     let connection = source::connect(shared, args, url).await?;
@@ -145,11 +146,13 @@ pub(super) async fn unfence(
     let members = members(&connection, args, url).await.unwrap_or_else(|_| vec![url.address.clone()]);
     let members = members.iter().map(|it| it.trim_start_matches("https://").to_owned()).collect();
     let etcd = Upstream::new(Arc::new(transport(&source::tls(args, url))?), members, vec![login]);
-    let failure = |status| match is_denied(&status) {
+    let failure = |status| {
+        match is_denied(&status) {
         true => connection.failure(&status).with_next(
-            "give --from-user bramah-fence, and --from-password-file with the password of the fence",
+            "give --from-user bramah-fence, and --from-password-file with the password of the fence; an etcd without a fence has no such user",
         ),
         false => connection.failure(&status),
+    }
     };
     if !force {
         let replicas = fence::replicas(&etcd).await.map_err(failure)?;
@@ -160,8 +163,16 @@ pub(super) async fn unfence(
         }
         if !signs.is_empty() {
             return Err(Failure::refused(format!("both sides could accept writes: {}", signs.join("; "))).with_next(
-                "run `bramah etcd switch --back`, or kill all replicas; give --force if their machines are off, or if the cell is not in charge",
+                "kill all replicas, or run `bramah etcd switch --back` if the cell works; give --force if their machines are off, or if the cell is not in charge",
             ));
+        }
+        // The checks can refute that statement, but cannot prove it.
+        if !cell_has_stopped && !replicas.is_empty() {
+            return Err(Failure::refused(format!(
+                "nothing listens at {}, but a replica may run behind a firewall, or may have been added while etcd was away",
+                replicas.join(", ")
+            ))
+            .with_next("make sure that all replicas are killed, and give --cell-has-stopped"));
         }
     }
     let is_complete = fence::lift(&etcd, None, || async { Ok(()) }).await.map_err(failure)?;
@@ -172,7 +183,7 @@ pub(super) async fn unfence(
     Printer { json: shared.is_json() }.answer(text, json!({ "root_password_restored": is_complete }))
 }
 
-/// Only a machine that refuses the connection shows that the replica has ended. It would then check the fence before it serves again.
+/// A replica that has ended refuses connections. If all have ended, the cell checks the fence before it serves again.
 async fn sign_of_life(replica: &str) -> Option<String> {
     match timeout(CONNECT_LIMIT, TcpStream::connect(replica)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => None,

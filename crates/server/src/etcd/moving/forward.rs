@@ -94,7 +94,7 @@ impl Etcd {
     ) -> Result<R, Failed> {
         let (is_fenced, held) = (
             matches!(call.0.0, Method::Range | Method::Txn | Method::Compact),
-            unavailable("a switch is under way"),
+            Status::of(Code::Unavailable, "a switch is under way"),
         );
         if matches!(link.phase, Phase::Switching | Phase::Opening) {
             return Err(Failed::NotDone(held));
