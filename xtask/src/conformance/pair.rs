@@ -115,7 +115,7 @@ impl<'a> Pair<'a> {
     pub(super) fn unfence(&self) -> Result<String> {
         let password = Path::new(CREDENTIALS).join("fence-password");
         self.run(&format!(
-            "etcd unfence --cell-has-stopped {} --from-user bramah-fence --from-password-file {}",
+            "etcd unfence --cell-has-stopped --lock-delay 1s {} --from-user bramah-fence --from-password-file {}",
             self.source(),
             password.display()
         ))

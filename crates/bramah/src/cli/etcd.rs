@@ -2,11 +2,13 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 
 use super::path::parse_path;
 use super::shared::{HTTPS, plain_address};
+use crate::input;
 
 /// `bramah etcd …`.
 #[derive(Debug, Subcommand)]
@@ -69,17 +71,24 @@ pub enum EtcdCommand {
         user: EtcdUser,
     },
     /// Lift the fence of an etcd without the cell, which must have stopped for good
-    Unfence {
-        /// The etcd.
-        #[command(flatten)]
-        source: EtcdSource,
-        /// State that all replicas are killed; the command still checks those that etcd knows
-        #[arg(long)]
-        cell_has_stopped: bool,
-        /// Go on although a replica may still run
-        #[arg(long)]
-        force: bool,
-    },
+    Unfence(UnfenceArgs),
+}
+
+/// `bramah etcd unfence`.
+#[derive(Debug, Args)]
+pub struct UnfenceArgs {
+    /// The etcd.
+    #[command(flatten)]
+    pub source: EtcdSource,
+    /// State that all replicas are killed; the command still checks those that etcd knows
+    #[arg(long)]
+    pub cell_has_stopped: bool,
+    /// Go on although a replica may still run
+    #[arg(long)]
+    pub force: bool,
+    /// How long to wait first, because clients may still hold locks of the cell [default: the longest lease of a lock, and at least 2m]
+    #[arg(long, value_parser = input::duration)]
+    pub lock_delay: Option<Duration>,
 }
 
 /// A running etcd.

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::etcd_commands::await_keyspace;
-use crate::support::{PATIENCE, ProcessCell, Replica, assert_fails, look_until, stdout};
+use crate::support::{PATIENCE, ProcessCell, Replica, assert_fails, bramah, look_until, stdout};
 
 async fn connect(cell: &ProcessCell) -> Client {
     Client::connect(&Tcp, &cell.layout.addresses()).await.expect("the replica listens")
@@ -138,7 +138,7 @@ fn a_rehearsal_is_discarded_and_a_lifted_fence_stops_the_cell() {
     let refused = cell.run(&[&unfence[..], &["--cell-has-stopped"]].concat());
     assert_fails(&refused, 1, &[&cell.layout.addresses(), "still accepts connections", "--force"]);
     cell.replicas[0].signal(Signal::CONT);
-    cell.json(&[&unfence[..], &["--force"]].concat());
+    cell.json(&[&unfence[..], &["--force", "--lock-delay", "0s"]].concat());
     put(&etcd, "open", 0).unwrap();
     assert_eq!(look_until(|| move_of(&cell), |it| it["state"] != "leading")["state"], "unfenced");
     put(&cell, "second", 0).unwrap_err();
@@ -166,17 +166,25 @@ fn a_cell_that_restarts_while_it_is_in_charge_waits_for_etcd_or_for_the_operator
 }
 
 #[test]
-fn the_fence_of_a_killed_cell_is_lifted_only_on_the_word_of_the_operator() {
+fn the_fence_of_a_killed_cell_waits_for_the_word_of_the_operator_and_for_the_longest_lock() {
     let (etcd, mut cell) = following();
+    call(&cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id: 7, ttl: 300 }).unwrap();
+    put(&cell, "lock/7", 7).unwrap();
     cell.json(&["etcd", "switch", "--force"]);
+    put(&cell, "replayed", 0).unwrap();
+    let revision = || etcd.json(&["etcd", "status"])["revision"].take();
+    assert_eq!(look_until(revision, |it| *it == 4), 4);
     cell.replicas.remove(0).kill();
     let (address, password) =
         (etcd.layout.addresses(), cell.folder.path().join("credentials/_etcd/fence-password"));
     let as_fence = ["--from-user", "bramah-fence", "--from-password-file", password.to_str().unwrap()];
     let unfence = [&["etcd", "unfence", "--from", &address], &as_fence[..]].concat();
     assert_fails(&cell.run(&unfence), 1, &[&cell.layout.addresses(), "--cell-has-stopped"]);
+    let waiting = Replica::spawn(&mut bramah(&[&unfence[..], &["--cell-has-stopped"]].concat()));
+    waiting.wait_for_log("waiting 300 s");
     put(&etcd, "early", 0).unwrap_err();
-    cell.json(&[&unfence[..], &["--cell-has-stopped"]].concat());
+    drop(waiting);
+    cell.json(&[&unfence[..], &["--cell-has-stopped", "--lock-delay", "0s"]].concat());
     put(&etcd, "open", 0).unwrap();
 }
 

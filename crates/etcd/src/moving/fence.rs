@@ -1,8 +1,8 @@
 //! Closes an etcd to everybody but one user, by means of its Auth (guarantee V-6).
 //!
 //! An alarm would also block that user. How to undo the fence is stored in etcd, as the key of a permission, because a key would
-//! make a revision. So the fence can be lifted without the cell. Further permissions hold the addresses of the replicas, which must have
-//! stopped by then. Each function can be repeated after an interruption.
+//! make a revision. So the fence can be lifted without the cell. Further permissions hold what [relies](Reliance) on the
+//! fence. Each function can be repeated after an interruption.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -25,8 +25,18 @@ pub const NAME: &str = "bramah-fence";
 /// How many changes are under way at once, so that they share etcd's syncs.
 const AT_ONCE: usize = 64;
 
-/// Precedes the address of a replica in the key of a permission. No [`Before`] begins with this byte.
+/// The first byte of the key of a permission that holds a part of the [`Reliance`]. No [`Before`] begins with these.
 const REPLICA: u8 = 0xff;
+const LOCK_TTL: u8 = 0xfe;
+
+/// What must be over before the fence is lifted without the cell.
+#[derive(Debug, Default)]
+pub struct Reliance {
+    /// The client addresses of the replicas.
+    pub replicas: Vec<String>,
+    /// For how many seconds clients may trust the locks of a cell that has stopped.
+    pub lock_ttl: u64,
+}
 
 /// Auth as it was. The order of the fields is part of the stored format.
 #[derive(Serialize, Deserialize)]
@@ -110,17 +120,17 @@ pub async fn has_auth(etcd: &Upstream, auth: &Auth, revision: u64) -> Result<boo
     Ok(is_equal)
 }
 
-/// Records the Auth that etcd has and the replicas, and adds the user with this password. That keeps nobody out yet.
+/// Records the Auth that etcd has and what will rely on the fence, and adds the user with this password. That keeps nobody out yet.
 pub async fn prepare(
     etcd: &Upstream,
     auth: &Auth,
     password: &str,
-    replicas: &[String],
+    reliance: &Reliance,
 ) -> Result<(), Status> {
     let before = Before::of(auth);
     unless(Error::RoleExists, etcd.call(ROLE_ADD, &name(NAME)).await)?;
     record(etcd, postcard::to_stdvec(&before).expect("it can be encoded")).await?;
-    confirm(etcd, replicas).await?;
+    confirm(etcd, reliance).await?;
     for user in [NAME, ROOT].into_iter().filter(|user| *user == NAME || !before.is_enabled) {
         let request =
             pb::UserAddRequest { name: user.to_owned(), password: password.to_owned(), ..Default::default() };
@@ -164,34 +174,43 @@ async fn record(etcd: &Upstream, key: Vec<u8>) -> Result<(), Status> {
         .map(drop)
 }
 
-/// Auth as it was, and the addresses of the replicas. `None` without a fence.
-async fn recorded(etcd: &Upstream) -> Result<Option<(Before, Vec<String>)>, Status> {
+/// `None` without a fence.
+async fn recorded(etcd: &Upstream) -> Result<Option<(Before, Reliance)>, Status> {
     let records = match etcd.call(ROLE_GET, &note()).await {
         Err(status) if status == Error::RoleNotFound.into() => return Ok(None),
         result => result?.perm,
     };
-    let addresses = records.iter().filter_map(|it| it.key.strip_prefix(&[REPLICA]));
-    let replicas = addresses.map(|it| String::from_utf8_lossy(it).into_owned()).collect();
-    Ok(records.iter().find_map(|it| postcard::from_bytes(&it.key).ok()).map(|before| (before, replicas)))
+    let texts = |kind: u8| {
+        records
+            .iter()
+            .filter_map(move |it| it.key.strip_prefix(&[kind]))
+            .map(|it| String::from_utf8_lossy(it).into_owned())
+    };
+    let lock_ttl = texts(LOCK_TTL).filter_map(|it| it.parse().ok()).max().unwrap_or(0);
+    let reliance = Reliance { replicas: texts(REPLICA).collect(), lock_ttl };
+    Ok(records.iter().find_map(|it| postcard::from_bytes(&it.key).ok()).map(|before| (before, reliance)))
 }
 
 /// Whether etcd has a fence, or a part of one.
 pub async fn exists(etcd: &Upstream) -> Result<bool, Status> {
-    confirm(etcd, &[]).await
+    Ok(recorded(etcd).await?.is_some())
 }
 
-/// The same for a cell that relies on the fence. Records those of its replicas that are new.
-pub async fn confirm(etcd: &Upstream, replicas: &[String]) -> Result<bool, Status> {
+/// The same for a cell that relies on the fence. Records what is new about that.
+pub async fn confirm(etcd: &Upstream, now: &Reliance) -> Result<bool, Status> {
     let Some((_, known)) = recorded(etcd).await? else { return Ok(false) };
-    for address in replicas.iter().filter(|it| !known.contains(it)) {
-        record(etcd, [&[REPLICA], address.as_bytes()].concat()).await?;
+    let replicas =
+        now.replicas.iter().filter(|it| !known.replicas.contains(it)).map(|it| (REPLICA, it.clone()));
+    let lock_ttl = (now.lock_ttl > known.lock_ttl).then(|| (LOCK_TTL, now.lock_ttl.to_string()));
+    for (kind, text) in Vec::from_iter(replicas.chain(lock_ttl)) {
+        record(etcd, [&[kind], text.as_bytes()].concat()).await?;
     }
     Ok(true)
 }
 
-/// The client addresses of all replicas that have relied on the fence.
-pub async fn replicas(etcd: &Upstream) -> Result<Vec<String>, Status> {
-    Ok(recorded(etcd).await?.map(|(_, replicas)| replicas).unwrap_or_default())
+/// All that has relied on the fence, as far as etcd was told. `None` without a fence.
+pub async fn reliance(etcd: &Upstream) -> Result<Option<Reliance>, Status> {
+    Ok(recorded(etcd).await?.map(|(_, reliance)| reliance))
 }
 
 /// Undoes all of that, and asks `may_go_on` before each step. etcd 3.4 needs the password of `root` in plain text. Returns false if

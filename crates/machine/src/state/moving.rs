@@ -69,8 +69,11 @@ impl Move {
                 if link.phase.may_become(phase) && revision.is_none_or(|it| it == current) =>
             {
                 match phase {
-                    // Clients may have renewed them until now, in etcd.
-                    Phase::Leading => state.keyspace.leases.renew_all(state.time_ms),
+                    Phase::Leading => {
+                        // Clients may have renewed them until now, in etcd.
+                        state.keyspace.leases.renew_all(state.time_ms);
+                        state.note_lock_ttl(state.keyspace.longest_lock_ttl(state.longest_lock_ttl()));
+                    }
                     Phase::Discarded => state.keyspace.clear(),
                     _ => {}
                 }

@@ -10,6 +10,7 @@ mod losses;
 mod import;
 mod status;
 mod moving;
+mod unfence;
 
 pub(super) use self::copy::copy_keys;
 use bramah_etcd::moving::Order;
@@ -32,8 +33,6 @@ pub async fn run(shared: &Shared, command: EtcdCommand) -> Result<(), Failure> {
         EtcdCommand::Finish { discard, user } => {
             moving::order(shared, &user, Order::Finish { discard }).await
         }
-        EtcdCommand::Unfence { source, cell_has_stopped, force } => {
-            moving::unfence(shared, &source.from, &source.access, cell_has_stopped, force).await
-        }
+        EtcdCommand::Unfence(args) => unfence::run(shared, &args).await,
     }
 }

@@ -1,18 +1,14 @@
-//! `bramah etcd follow`, `switch`, `finish` and `unfence`. The cell carries a switch out by itself, so these only begin it and wait.
+//! `bramah etcd follow`, `switch` and `finish`. The cell carries a switch out by itself, so these only begin it and wait.
 
-use std::io::ErrorKind;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_etcd::methods::{IMPORT, MEMBER_LIST};
-use bramah_etcd::moving::{Order, Upstream, fence, is_used_by_cell};
+use bramah_etcd::moving::Order;
 use bramah_etcd::pb;
-use futures_util::future::join_all;
 use serde_json::json;
-use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::connection::{Connection, is_denied, read_secret, transport};
+use super::connection::{Connection, is_denied};
 use super::status::{move_json, newest};
 use super::{import, losses, source};
 use crate::cli::{EtcdAccess, EtcdUrl, EtcdUser, Shared};
@@ -25,7 +21,6 @@ const CHECKING_LIMIT: Duration = Duration::from_secs(150);
 /// How long the cell may take for a switch, or to give it up.
 const SWITCH_LIMIT: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-const CONNECT_LIMIT: Duration = Duration::from_secs(3);
 
 pub(super) async fn follow(shared: &Shared, url: &EtcdUrl, args: &EtcdAccess) -> Result<(), Failure> {
     let etcd = source::connect(shared, args, url).await?;
@@ -58,7 +53,11 @@ pub(super) async fn follow(shared: &Shared, url: &EtcdUrl, args: &EtcdAccess) ->
 }
 
 /// The given member, and the first client URL of each other voter.
-async fn members(etcd: &Connection, args: &EtcdAccess, url: &EtcdUrl) -> Result<Vec<String>, Failure> {
+pub(super) async fn members(
+    etcd: &Connection,
+    args: &EtcdAccess,
+    url: &EtcdUrl,
+) -> Result<Vec<String>, Failure> {
     let list = etcd
         .call(MEMBER_LIST, &pb::MemberListRequest::default())
         .await
@@ -129,67 +128,6 @@ pub(super) async fn order(shared: &Shared, user: &EtcdUser, order: Order) -> Res
                 return Err(Failure { exit: Exit::Unknown, ..failure }.with_next("see `bramah etcd status`"));
             }
             _ => sleep(LOOK_EVERY).await,
-        }
-    }
-}
-
-pub(super) async fn unfence(
-    shared: &Shared,
-    url: &EtcdUrl,
-    args: &EtcdAccess,
-    cell_has_stopped: bool,
-    force: bool,
-) -> Result<(), Failure> {
-    let connection = source::connect(shared, args, url).await?;
-    let password = args.from_password_file.as_deref().map(read_secret).transpose()?;
-    let login = args.from_user.clone().zip(password.map(|it| it.trim().to_owned()));
-    let members = members(&connection, args, url).await.unwrap_or_else(|_| vec![url.address.clone()]);
-    let members = members.iter().map(|it| it.trim_start_matches("https://").to_owned()).collect();
-    let etcd = Upstream::new(Arc::new(transport(&source::tls(args, url))?), members, vec![login]);
-    let failure = |status| {
-        match is_denied(&status) {
-        true => connection.failure(&status).with_next(
-            "give --from-user bramah-fence, and --from-password-file with the password of the fence; an etcd without a fence has no such user",
-        ),
-        false => connection.failure(&status),
-    }
-    };
-    if !force {
-        let replicas = fence::replicas(&etcd).await.map_err(failure)?;
-        let mut signs =
-            Vec::from_iter(join_all(replicas.iter().map(|it| sign_of_life(it))).await.into_iter().flatten());
-        if signs.is_empty() && is_used_by_cell(&etcd, source::has_tls(args, url)).await {
-            signs.push("a cell still uses this etcd".to_owned());
-        }
-        if !signs.is_empty() {
-            return Err(Failure::refused(format!("both sides could accept writes: {}", signs.join("; "))).with_next(
-                "kill all replicas, or run `bramah etcd switch --back` if the cell works; give --force if their machines are off, or if the cell is not in charge",
-            ));
-        }
-        // The checks can refute that statement, but cannot prove it.
-        if !cell_has_stopped && !replicas.is_empty() {
-            return Err(Failure::refused(format!(
-                "nothing listens at {}, but a replica may run behind a firewall, or may have been added while etcd was away",
-                replicas.join(", ")
-            ))
-            .with_next("make sure that all replicas are killed, and give --cell-has-stopped"));
-        }
-    }
-    let is_complete = fence::lift(&etcd, None, || async { Ok(()) }).await.map_err(failure)?;
-    let text = match is_complete {
-        true => "etcd has no fence",
-        false => "etcd has no fence, but root still has its password: run `etcdctl user passwd root`",
-    };
-    Printer { json: shared.is_json() }.answer(text, json!({ "root_password_restored": is_complete }))
-}
-
-/// A replica that has ended refuses connections. If all have ended, the cell checks the fence before it serves again.
-async fn sign_of_life(replica: &str) -> Option<String> {
-    match timeout(CONNECT_LIMIT, TcpStream::connect(replica)).await {
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => None,
-        Ok(Ok(_)) => Some(format!("the replica at {replica} still accepts connections")),
-        Ok(Err(_)) | Err(_) => {
-            Some(format!("the replica at {replica} cannot be reached, and may only be cut off"))
         }
     }
 }

@@ -115,7 +115,12 @@ impl Etcd {
         let status = etcd.outside.call(STATUS, &pb::Empty {}).await?;
         let (cluster, has) =
             (status.header.unwrap_or_default().cluster_id, |name| users.iter().any(|user| user == name));
-        let obstacle = if self.replicas().iter().any(|it| it == addresses[0].trim_start_matches("https://")) {
+        let obstacle = if self
+            .reliance()
+            .replicas
+            .iter()
+            .any(|it| it == addresses[0].trim_start_matches("https://"))
+        {
             "these are the addresses of the cell itself"
         } else if has(fence::NAME) || fence::exists(&etcd.outside).await? {
             "etcd has the fence of another move; lift it with `bramah etcd unfence`"

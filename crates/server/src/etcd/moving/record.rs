@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::internal::{Backoff, propose_tagged, until_state};
+use bramah_etcd::moving::fence::Reliance;
 use bramah_etcd::moving::is_denial;
 use bramah_etcd::{Code, Status};
 use bramah_machine::internal::moving::{Link, Move, MoveStep, Phase};
@@ -83,9 +84,12 @@ impl Etcd {
         self.connections().await
     }
 
-    /// The client addresses of the members, which the fence records.
-    pub(super) fn replicas(&self) -> Vec<String> {
-        self.front.cell.members().into_iter().map(|(_, member, _)| member.client_address).collect()
+    pub(super) fn reliance(&self) -> Reliance {
+        let cell = &self.front.cell;
+        let replicas = cell.members().into_iter().map(|(_, member, _)| member.client_address);
+        // A member that is leaving has no address.
+        let replicas = replicas.filter(|it| !it.is_empty()).collect();
+        Reliance { replicas, lock_ttl: cell.read(|state| state.progress().lock_ttl.unsigned_abs()) }
     }
 
     pub(super) fn revision(&self) -> i64 {

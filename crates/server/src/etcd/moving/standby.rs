@@ -166,7 +166,7 @@ impl Etcd {
 
 impl Standby<'_> {
     async fn check_fence(&self) -> Result<(), Stop> {
-        if fence::confirm(self.etcd, &self.cell.replicas()).await? { Ok(()) } else { Err(Stop::Unfenced) }
+        if fence::confirm(self.etcd, &self.cell.reliance()).await? { Ok(()) } else { Err(Stop::Unfenced) }
     }
 
     async fn write(&mut self, guard: Compare, changes: Vec<Change>, keyspace: &Keyspace) -> Result<(), Stop> {

@@ -146,7 +146,7 @@ impl Etcd {
         self.align(turn, &Vec::from_iter(changed.map(|(id, ttl)| (id, Some(ttl))))).await?;
         // Last, because a change of Auth makes etcd put off the revocation of an expired lease.
         self.confirm_turn(turn).await?;
-        fence::prepare(&etcd.inside, &auth, etcd.fence_password()?, &self.replicas()).await?;
+        fence::prepare(&etcd.inside, &auth, etcd.fence_password()?, &self.reliance()).await?;
         self.enter(turn, Phase::Switching, "").await
     }
 
@@ -176,7 +176,7 @@ impl Etcd {
         self.linked.forget(CALL_LIMIT);
         let etcd = self.connections().await?;
         self.revision_of_etcd(&etcd).await?;
-        fence::confirm(&etcd.inside, &self.replicas()).await
+        fence::confirm(&etcd.inside, &self.reliance()).await
     }
 
     async fn return_from_restart(&self, link: &Link) -> Result<(), Status> {
