@@ -230,7 +230,7 @@ fn an_operator_finds_the_holder_of_a_lock_and_ends_its_session() {
     let session = cell.json(&["lock", "ls"])["locks"][0]["holders"][0]["session"].to_string();
     let shown = stdout(&cell.run(&["session", "show", &session]));
     assert!(shown.contains(" at 127.0.0.1:") && shown.contains("holds /stuck"), "{shown}");
-    assert!(stdout(&cell.run(&["session", "end", &session])).starts_with("ended session"));
+    assert!(stdout(&cell.run(&["session", "rm", &session])).starts_with("ended session"));
     assert!(!wait(&mut holder.0, PATIENCE).success());
     assert_fails(&cell.run(&["session", "show", &session]), 1, &["there is no session"]);
 }
