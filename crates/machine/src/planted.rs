@@ -157,10 +157,12 @@ pub enum Bug {
     RollbackUnnoticed,
     /// A cell takes over from etcd without closing the fence.
     SwitchUnfenced,
+    /// A cell grants a lock with a longer lease than the fence of etcd has recorded.
+    LockUnrecorded,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 75] = [
+pub const ALL: [(Bug, &str); 76] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
@@ -236,6 +238,7 @@ pub const ALL: [(Bug, &str); 75] = [
     (Bug::HistoryNotReported, "history-not-reported"),
     (Bug::RollbackUnnoticed, "rollback-unnoticed"),
     (Bug::SwitchUnfenced, "switch-unfenced"),
+    (Bug::LockUnrecorded, "lock-unrecorded"),
 ];
 
 #[cfg(feature = "planted")]

@@ -106,6 +106,10 @@ fn move_there_and_back(setting: &Setting, pair: &mut Pair<'_>, name: &str, tally
     }
     for order in [switch, "switch --back"] {
         tally.step("leaders are killed on both sides", || pair.kill_leaders())?;
+        tally.step("a lock has the longest lease so far", || {
+            let ttl = if order == switch { 300 } else { 400 };
+            control.start("long", &format!("lock long-{ttl} --ttl {ttl}"))?.prints("long-")
+        })?;
         tally.step("a lease with many keys ends", || delete_many(&control))?;
         // A call that a killed leader had may fail only now.
         let began = SystemTime::now();

@@ -86,7 +86,7 @@ pub struct UnfenceArgs {
     /// Go on although a replica may still run
     #[arg(long)]
     pub force: bool,
-    /// How long to wait first, because clients may still hold locks of the cell [default: the longest lease of a lock that it has reported, and at least 2m]
+    /// How long to wait first, because clients may still hold locks of the cell [default: the longest lease that a lock has had, and at least 2m]
     #[arg(long, value_parser = input::duration)]
     pub lock_delay: Option<Duration>,
 }

@@ -35,6 +35,10 @@ fn put(cell: &ProcessCell, key: &'static str, lease: i64) -> Result<i64, Status>
 
 /// An etcd with one key, and a cell that follows it.
 fn following() -> (ProcessCell, ProcessCell) {
+    following_after(|_| {})
+}
+
+fn following_after(prepare: impl FnOnce(&ProcessCell)) -> (ProcessCell, ProcessCell) {
     let folder = tempfile::tempdir().unwrap();
     let credentials = folder.path().join("credentials");
     std::fs::create_dir_all(credentials.join("_etcd")).unwrap();
@@ -44,12 +48,36 @@ fn following() -> (ProcessCell, ProcessCell) {
     cell.wait_for_leader();
     [&etcd, &cell].into_iter().for_each(await_keyspace);
     put(&etcd, "old", 0).unwrap();
+    prepare(&etcd);
     assert_eq!(cell.json(&["etcd", "follow", "--from", &etcd.layout.addresses()])["revision"], 2);
     (etcd, cell)
 }
 
 fn move_of(cell: &ProcessCell) -> Value {
     cell.json(&["etcd", "status"])["move"].take()
+}
+
+/// Calls etcd through its fence.
+#[tokio::main(flavor = "current_thread")]
+async fn call_inside<Q: Message, R: Message + Default>(
+    etcd: &ProcessCell,
+    method: Typed<Q, R>,
+    request: Q,
+) -> Result<R, Status> {
+    let login = Some(("bramah-fence".to_owned(), "secret".to_owned()));
+    Upstream::new(Arc::new(Tcp), vec![etcd.layout.addresses()], vec![login]).call(method, &request).await
+}
+
+fn keep_alive(cell: &ProcessCell, id: i64) -> Result<i64, Status> {
+    call(cell, methods::LEASE_KEEP_ALIVE, pb::LeaseId { id }).map(|it| it.ttl)
+}
+
+fn grant(cell: &ProcessCell, id: i64, ttl: i64) {
+    call(cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id, ttl }).unwrap();
+}
+
+fn begin_switch_back(cell: &ProcessCell) -> Replica {
+    Replica::spawn(&mut bramah(&["etcd", "switch", "--back", "--addresses", &cell.layout.addresses()]))
 }
 
 /// Puts a key until it is told to stop, and checks that one watch sees each of these revisions.
@@ -85,7 +113,7 @@ async fn write_and_watch(address: String, stops: Arc<AtomicBool>) -> i64 {
 fn clients_notice_neither_switch_and_only_one_side_accepts_writes() {
     let (etcd, cell) = following();
     for id in [7, 8] {
-        call(&cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id, ttl: 600 }).unwrap();
+        grant(&cell, id, 600);
     }
     let (stops, address) = (Arc::<AtomicBool>::default(), cell.layout.addresses());
     let told = Arc::clone(&stops);
@@ -103,7 +131,7 @@ fn clients_notice_neither_switch_and_only_one_side_accepts_writes() {
         put(&etcd, "straggler", 0).unwrap_err();
     }
     put(&cell, "new", 8).unwrap();
-    call(&cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id: 9, ttl: 600 }).unwrap();
+    grant(&cell, 9, 600);
     for _ in 0..2 {
         assert_eq!(cell.json(&["etcd", "switch", "--back"])["state"], "following");
     }
@@ -117,6 +145,83 @@ fn clients_notice_neither_switch_and_only_one_side_accepts_writes() {
     assert!(cell.run(&["etcd", "finish"]).status.success() && move_of(&cell).is_null());
     put(&etcd, "straggler", 0).unwrap_err();
     assert_eq!(call(&cell, methods::LEASE_LEASES, pb::Empty {}).unwrap().leases.len(), 3);
+}
+
+/// Guarantee V-6.
+#[test]
+fn keep_alives_are_answered_while_a_switch_holds_other_calls() {
+    let role = || pb::Name { name: "r".into() };
+    let (etcd, cell) = following_after(|etcd| {
+        let user = pb::UserAddRequest { name: "u".into(), password: "p".into(), ..Default::default() };
+        call(etcd, methods::USER_ADD, user).unwrap();
+        call(etcd, methods::ROLE_ADD, role()).unwrap();
+        call(etcd, methods::USER_GRANT_ROLE, pb::GrantRoleRequest { user: "u".into(), role: "r".into() })
+            .unwrap();
+    });
+    grant(&cell, 7, 600);
+    cell.json(&["etcd", "switch", "--force"]);
+    // The fence cannot be lifted until the user can get this role back.
+    call_inside(&etcd, methods::ROLE_DELETE, pb::RoleName { role: "r".into() }).unwrap();
+    let _command = begin_switch_back(&cell);
+    cell.replicas[0].wait_for_log("Opening");
+    assert_eq!(keep_alive(&cell, 7), Ok(600));
+    assert!(move_of(&cell)["state"].as_str().unwrap().starts_with("switching"));
+    call_inside(&etcd, methods::ROLE_ADD, role()).unwrap();
+    assert_eq!(look_until(|| move_of(&cell), |it| it["state"] == "following")["state"], "following");
+}
+
+/// Guarantee V-6.
+#[test]
+fn a_switch_back_is_given_up_before_it_costs_a_lease() {
+    let (etcd, cell) = following();
+    cell.json(&["etcd", "switch", "--force"]);
+    // The cell cannot hand over a lease that is shorter in etcd, or renew one that differs there.
+    let differ = |id, ttl| {
+        let regrant = || {
+            let _ = call_inside(&etcd, methods::LEASE_REVOKE, pb::LeaseId { id });
+            call_inside(&etcd, methods::LEASE_GRANT, pb::LeaseGrantRequest { id, ttl })
+        };
+        look_until(regrant, Result::is_ok).unwrap();
+    };
+    grant(&cell, 7, 600);
+    differ(7, 300);
+    grant(&cell, 8, 5);
+    let stops = AtomicBool::default();
+    let output = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            assert_eq!(
+                look_until(|| keep_alive(&cell, 8), |ttl| *ttl != Ok(5) || stops.load(Relaxed)),
+                Ok(5)
+            );
+        });
+        differ(8, 300);
+        let output = cell.run(&["etcd", "switch", "--back"]);
+        stops.store(true, Relaxed);
+        output
+    });
+    assert_fails(&output, 1, &["given up", "did not renew a lease"]);
+}
+
+/// Guarantee V-7.
+#[test]
+fn a_longer_lock_is_recorded_in_the_fence_before_it_is_granted() {
+    let (etcd, cell) = following();
+    cell.json(&["etcd", "switch", "--force"]);
+    for (id, key, ttl) in [(7, "lock/7", 200), (8, "lock/8", 300)] {
+        grant(&cell, id, ttl);
+        put(&cell, key, id).unwrap();
+    }
+    let records =
+        call_inside(&etcd, methods::ROLE_GET, pb::RoleName { role: "bramah-fence".into() }).unwrap().perm;
+    assert_eq!(Vec::from_iter(records.iter().filter_map(|it| it.key.strip_prefix(b"\xfe"))), [b"300"]);
+    drop(etcd);
+    put(&cell, "other/8", 8).unwrap();
+    grant(&cell, 9, 400);
+    put(&cell, "no lock", 9).unwrap();
+    let refusal = put(&cell, "lock/9", 9).unwrap_err().message;
+    assert!(refusal.contains("400 s") && refusal.contains("bramah etcd finish"), "{refusal}");
+    cell.json(&["etcd", "finish"]);
+    put(&cell, "lock/9", 9).unwrap();
 }
 
 #[test]
@@ -168,7 +273,7 @@ fn a_cell_that_restarts_while_it_is_in_charge_waits_for_etcd_or_for_the_operator
 #[test]
 fn the_fence_of_a_killed_cell_waits_for_the_word_of_the_operator_and_for_the_longest_lock() {
     let (etcd, mut cell) = following();
-    call(&cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id: 7, ttl: 300 }).unwrap();
+    grant(&cell, 7, 300);
     put(&cell, "lock/7", 7).unwrap();
     cell.json(&["etcd", "switch", "--force"]);
     put(&cell, "replayed", 0).unwrap();
@@ -217,7 +322,7 @@ fn a_copy_of_an_etcd_that_has_lost_its_past_grants_no_lock() {
     etcd.replicas.push(Replica::spawn(&mut etcd.layout.server(1, &etcd.folder.path().join("empty"))));
     etcd.wait_for_leader();
     await_keyspace(&etcd);
-    call(&etcd, methods::LEASE_GRANT, pb::LeaseGrantRequest { id: 7, ttl: 600 }).unwrap();
+    grant(&etcd, 7, 600);
     put(&etcd, "lock/7", 7).unwrap();
     assert_eq!(look_until(|| move_of(&cell), |it| it["differs"] == true)["differs"], true);
     let refusal = call(&cell, methods::LOCK, pb::LockRequest { name: "lock".into(), lease: 0 }).unwrap_err();
@@ -229,7 +334,7 @@ fn a_copy_of_an_etcd_that_has_lost_its_past_grants_no_lock() {
 fn a_copy_that_outlives_its_etcd_is_restored_and_waits_for_the_leases_of_its_locks() {
     let (etcd, mut cell) = following();
     let contend = |cell: &ProcessCell, id, key, ttl| {
-        call(cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id, ttl }).unwrap();
+        grant(cell, id, ttl);
         put(cell, key, id)
     };
     contend(&cell, 7, "lock/7", 300).unwrap();
@@ -270,7 +375,7 @@ fn an_import_fences_etcd_on_request() {
     );
     assert!(put(&etcd, "late", 0).is_err() && put(&cell, "late", 0).is_ok());
     let read = pb::RangeRequest { key: "leased".into(), keys_only: true, ..Default::default() };
-    call(&cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id: 7, ttl: 600 }).unwrap();
+    grant(&cell, 7, 600);
     put(&cell, "leased", 7).unwrap();
     assert_eq!(
         call(&cell, methods::RANGE, read).unwrap().kvs[0].lease,

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::upstream::{ANSWER_LIMIT, Upstream, is_denial};
 use crate::methods::{
     AUTH_DISABLE, AUTH_ENABLE, AUTH_STATUS, RANGE, ROLE_ADD, ROLE_DELETE, ROLE_GET, ROLE_GRANT_PERMISSION,
-    ROLE_LIST, USER_ADD, USER_CHANGE_PASSWORD, USER_DELETE, USER_GET, USER_GRANT_ROLE, USER_LIST,
-    USER_REVOKE_ROLE,
+    ROLE_LIST, ROLE_REVOKE_PERMISSION, USER_ADD, USER_CHANGE_PASSWORD, USER_DELETE, USER_GET,
+    USER_GRANT_ROLE, USER_LIST, USER_REVOKE_ROLE,
 };
 use crate::{Code, Status, pb};
 
@@ -191,26 +191,30 @@ async fn recorded(etcd: &Upstream) -> Result<Option<(Before, Reliance)>, Status>
     Ok(records.iter().find_map(|it| postcard::from_bytes(&it.key).ok()).map(|before| (before, reliance)))
 }
 
-/// Whether etcd has a fence, or a part of one.
-pub async fn exists(etcd: &Upstream) -> Result<bool, Status> {
-    Ok(recorded(etcd).await?.is_some())
-}
-
-/// The same for a cell that relies on the fence. Records what is new about that.
-pub async fn confirm(etcd: &Upstream, now: &Reliance) -> Result<bool, Status> {
-    let Some((_, known)) = recorded(etcd).await? else { return Ok(false) };
-    let replicas =
-        now.replicas.iter().filter(|it| !known.replicas.contains(it)).map(|it| (REPLICA, it.clone()));
-    let lock_ttl = (now.lock_ttl > known.lock_ttl).then(|| (LOCK_TTL, now.lock_ttl.to_string()));
-    for (kind, text) in Vec::from_iter(replicas.chain(lock_ttl)) {
-        record(etcd, [&[kind], text.as_bytes()].concat()).await?;
-    }
-    Ok(true)
-}
-
-/// All that has relied on the fence, as far as etcd was told. `None` without a fence.
+/// All that has relied on the fence, as far as etcd was told. `None` unless etcd has a fence, or a part of one.
 pub async fn reliance(etcd: &Upstream) -> Result<Option<Reliance>, Status> {
     Ok(recorded(etcd).await?.map(|(_, reliance)| reliance))
+}
+
+/// Records what is new about that, and returns false without a fence.
+pub async fn confirm(etcd: &Upstream, now: &Reliance) -> Result<bool, Status> {
+    let Some(known) = reliance(etcd).await? else { return Ok(false) };
+    for replica in now.replicas.iter().filter(|it| !known.replicas.contains(it)) {
+        record(etcd, [&[REPLICA], replica.as_bytes()].concat()).await?;
+    }
+    if now.lock_ttl > known.lock_ttl {
+        let key = |ttl: u64| [&[LOCK_TTL], ttl.to_string().as_bytes()].concat();
+        record(etcd, key(now.lock_ttl)).await?;
+        if known.lock_ttl > 0 {
+            let shorter = pb::RevokePermissionRequest {
+                role: NAME.to_owned(),
+                key: key(known.lock_ttl).into(),
+                ..Default::default()
+            };
+            unless(Error::PermissionNotGranted, etcd.call(ROLE_REVOKE_PERMISSION, &shorter).await)?;
+        }
+    }
+    Ok(true)
 }
 
 /// Undoes all of that, and asks `may_go_on` before each step. etcd 3.4 needs the password of `root` in plain text. Returns false if

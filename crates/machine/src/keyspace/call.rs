@@ -132,6 +132,8 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) is_fenced: bool,
     /// The phase of a move from etcd.
     pub(crate) moving: Option<Phase>,
+    /// The call asks for a lock with a longer lease than the fence of that move has recorded.
+    pub(crate) is_unrecorded: bool,
     /// A new history grants no locks yet.
     pub(crate) delays_locks: bool,
     /// The call asks for a lock that waits for a forgotten lease.
@@ -279,6 +281,7 @@ impl Keyspace {
             Operation::SetTokenKey(_) | Operation::Upkeep { .. } => Ok(()),
             _ if around.is_revoked => Err(Error::InvalidToken),
             _ if around.moving.is_some_and(|phase| !is_allowed_in(phase, operation)) => Err(Error::Importing),
+            _ if around.is_unrecorded => Err(Error::Importing),
             _ if self.changes_mirror(operation, around) => Err(Error::PermissionDenied),
             // The released errors have no better way to say "not now".
             _ if around.is_fenced && has_step(operation, writes) => Err(Error::TooManyRequests),

@@ -10,6 +10,7 @@ use super::key_range::KeyRange;
 use super::leases::MAX_TTL;
 use super::store::Store;
 use super::version::{KeyEvent, Version, bytes_of};
+use crate::claims::Claims;
 
 /// How many operations etcd accepts in a transaction by default.
 pub const MAX_CHANGES: usize = 128;
@@ -110,6 +111,11 @@ impl Keyspace {
             };
             events.extend(keys.into_iter().map(|key| self.store.delete(key)));
         }
+    }
+
+    /// Renews a lease as etcd has done. Returns false if the cell would have answered otherwise.
+    pub(crate) fn repeat_renewal(&mut self, id: i64, ttl: i64, claims: &Claims, now_ms: u64) -> bool {
+        !self.has_disputed_keys(id, claims) && self.leases.renew(id, now_ms) == Ok(ttl)
     }
 
     /// Gives a lease the time to live that it has elsewhere, or ends it. One with keys stays until their deletion has been repeated.

@@ -38,7 +38,8 @@ impl Keyspace {
     }
 
     /// The longest time to live among the present contenders and the known one.
-    pub(crate) fn longest_lock_ttl(&self, known: i64) -> i64 {
+    #[doc(hidden)]
+    pub fn longest_lock_ttl(&self, known: i64) -> i64 {
         let is_of_lock = |id| self.store.keys_of_lease(id).any(|key| lock_of(key, id).is_some());
         let long = self.leases.iter().filter(|(id, lease)| lease.ttl > known && is_of_lock(*id));
         long.map(|(_, lease)| lease.ttl).max().unwrap_or(known)

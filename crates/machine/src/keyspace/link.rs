@@ -26,6 +26,8 @@ pub struct Link {
     pub compared: i64,
     /// The first difference between them, or empty.
     pub difference: String,
+    /// The longest time to live of a lock that the present fence has recorded, or 0.
+    pub lock_ttl: i64,
 }
 
 impl Link {
@@ -70,6 +72,11 @@ impl Phase {
     /// Whether calls go to etcd.
     pub fn is_at_etcd(self) -> bool {
         matches!(self, Phase::Following | Phase::Preparing | Phase::Switching | Phase::Opening)
+    }
+
+    /// Whether calls wait, because the side in charge is about to change.
+    pub fn is_switching(self) -> bool {
+        matches!(self, Phase::Switching | Phase::Draining | Phase::Opening)
     }
 
     /// Whether etcd may have revisions that the keyspace lacks.

@@ -91,6 +91,7 @@ impl State {
             mirrors: &self.mirrors,
             is_fenced: self.is_fenced(),
             moving: self.move_phase(),
+            is_unrecorded: self.unrecorded_lock_ttl(&call.operation).is_some(),
             delays_locks: self.version >= LAPSE_VERSION && self.delays_all_locks(),
             is_withheld: self.version >= LAPSE_VERSION && self.lease_wait_of(&call.operation) > 0,
             claims: &self.claims,

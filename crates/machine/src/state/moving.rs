@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::State;
 use crate::keyspace::changes::Change;
 use crate::keyspace::link::{Link, Phase};
-use crate::keyspace::{Effects, Totals};
+use crate::keyspace::{Effects, Operation, Totals};
 use crate::mirror_table::Scope;
+use crate::planted::{self, Bug};
 use crate::{Path, Refusal};
 
 /// The link is this [internal](Path::is_internal) file.
@@ -44,6 +45,10 @@ pub enum MoveStep {
     SetAuthRevision(u64),
     /// Removes the link, and leaves the keyspace to the cell.
     End,
+    /// Confirms a keep-alive that etcd has answered during a switch, so that it holds whichever side takes charge.
+    Renew { id: i64, ttl: i64 },
+    /// Notes that the fence has recorded this time to live of a lock.
+    SetLockTtl(i64),
 }
 
 impl Move {
@@ -69,11 +74,9 @@ impl Move {
                 if link.phase.may_become(phase) && revision.is_none_or(|it| it == current) =>
             {
                 match phase {
-                    Phase::Leading => {
-                        // Clients may have renewed them until now, in etcd.
-                        state.keyspace.leases.renew_all(state.time_ms);
-                        state.note_lock_ttl(state.keyspace.longest_lock_ttl(state.longest_lock_ttl()));
-                    }
+                    // Clients may have renewed them until now, in etcd.
+                    Phase::Leading => state.keyspace.leases.renew_all(state.time_ms),
+                    Phase::Following => link.lock_ttl = 0,
                     Phase::Discarded => state.keyspace.clear(),
                     _ => {}
                 }
@@ -93,6 +96,16 @@ impl Move {
             MoveStep::Compared { revision, difference } if difference.is_empty() => link.compared = revision,
             MoveStep::Compared { difference, .. } => link.difference = difference,
             MoveStep::SetAuthRevision(revision) => link.auth_revision = revision,
+            MoveStep::SetLockTtl(ttl) => {
+                link.lock_ttl = link.lock_ttl.max(ttl);
+                state.note_lock_ttl(ttl);
+            }
+            // All leases begin anew if the cell takes charge.
+            MoveStep::Renew { .. } if is_copy => return Ok(()),
+            MoveStep::Renew { id, ttl } => {
+                let is_renewed = state.keyspace.repeat_renewal(id, ttl, &state.claims, state.time_ms);
+                return is_renewed.then_some(()).ok_or_else(overtaken);
+            }
             MoveStep::End if !is_copy && !matches!(link.phase, Phase::Copying | Phase::Draining) => {
                 if !link.phase.is_writable() {
                     state.keyspace.leases.renew_all(state.time_ms);
@@ -125,6 +138,14 @@ impl State {
         self.etcd_link().map(|link| link.phase)
     }
 
+    /// The time to live of a lock that an operation asks for, if `bramah etcd unfence` would not wait that long.
+    #[doc(hidden)]
+    pub fn unrecorded_lock_ttl(&self, operation: &Operation) -> Option<i64> {
+        let link =
+            self.etcd_link().filter(|link| link.phase.is_writable() && !planted::is(Bug::LockUnrecorded))?;
+        self.keyspace.longer_lock_ttl(operation, link.lock_ttl)
+    }
+
     fn begin_move(&mut self, addresses: Vec<String>, cluster: u64, turn: u64) -> Result<(), Refusal> {
         let is_new = [1, self.tree.first_generation as i64].contains(&self.keyspace.store().revision());
         let refusal = match self.move_phase() {
@@ -152,6 +173,7 @@ impl State {
                     trouble,
                     compared: 0,
                     difference,
+                    lock_ttl: 0,
                 };
                 self.set_etcd_link(Some(link));
                 return Ok(());

@@ -243,6 +243,7 @@ fn bugs_between_cells_are_found() {
         ("promotion-grants-locks", "two holders"),
         ("rollback-grants-locks", "two holders"),
         ("restore-resumes-mirrors", "did not stop"),
+        ("lock-unrecorded", "etcd lacks a lock"),
     ] {
         let found = (5..25).any(|seed| {
             let report = storm(seed, &[&SHORT_AND_NEAR[..], &["--bug", bug]].concat());

@@ -154,3 +154,44 @@ fn a_copy_that_has_stopped_is_no_source_for_a_mirror() {
         assert_eq!(summary.is_ok(), trouble.is_empty());
     }
 }
+
+fn enter_all(state: &mut State, phases: &[Phase]) {
+    phases.iter().for_each(|phase| assert!(enter(state, *phase)));
+}
+
+/// Guarantee V-7.
+#[test]
+fn a_lock_needs_a_fence_that_has_recorded_its_time_to_live() {
+    use Phase::*;
+    let mut state = following();
+    enter_all(&mut state, &[Preparing, Switching, Leading]);
+    call(&mut state, Operation::Grant { id: 5, ttl: 300 }).unwrap();
+    assert!(take(&mut state, MoveStep::SetLockTtl(299)));
+    assert_eq!(call(&mut state, put("lock/5", 5)), Err(Error::Importing));
+    call(&mut state, put("no lock", 5)).unwrap();
+    assert!([300, 200].into_iter().all(|ttl| take(&mut state, MoveStep::SetLockTtl(ttl))));
+    call(&mut reloaded(&state), put("lock/5", 5)).unwrap();
+
+    enter_all(&mut state, &[Draining, Opening, Following, Preparing, Switching, Leading, Alone]);
+    assert_eq!(call(&mut state, put("lock/5", 5)), Err(Error::Importing), "a new fence has no record");
+    assert!(take(&mut state, MoveStep::End));
+    call(&mut state, put("lock/5", 5)).unwrap();
+}
+
+/// Guarantee V-6.
+#[test]
+fn a_keep_alive_during_a_switch_back_holds_if_the_cell_stays_in_charge() {
+    use Phase::*;
+    let mut state = following();
+    enter_all(&mut state, &[Preparing, Switching, Leading]);
+    call(&mut state, Operation::Grant { id: 5, ttl: 10 }).unwrap();
+    enter_all(&mut state, &[Draining]);
+    state.time_ms += 8_000;
+    assert_eq!(call(&mut state, Operation::Renew(5)), Err(Error::Importing), "etcd would not know of it");
+    let renewals = [(6, 10), (5, 20), (5, 10)].map(|(id, ttl)| take(&mut state, MoveStep::Renew { id, ttl }));
+    assert_eq!(renewals, [false, false, true]);
+    enter_all(&mut state, &[Alone]);
+    state.time_ms += 8_000;
+    call(&mut state, Operation::Upkeep { ends_leases: true, compacts_to: None }).unwrap();
+    call(&mut state, Operation::Renew(5)).unwrap();
+}

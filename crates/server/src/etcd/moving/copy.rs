@@ -136,7 +136,7 @@ impl Etcd {
             if theirs < ours {
                 return Err(refusal("etcd has gone back to an earlier revision"));
             } else if turn.is_some()
-                && fence::exists(&etcd.inside).await?
+                && fence::reliance(&etcd.inside).await?.is_some()
                 && self.link().map(|it| it.turn) == turn
             {
                 return Err(refusal(

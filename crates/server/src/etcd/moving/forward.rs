@@ -16,7 +16,7 @@ use prost::Message;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::messages;
-use super::record::PATIENCE;
+use super::record::{PATIENCE, explained};
 use crate::admission::Charge;
 use crate::etcd::audit::Audited;
 use crate::etcd::door::MOVING;
@@ -48,6 +48,14 @@ fn unavailable(why: impl std::fmt::Display) -> Status {
     Status::new(
         Code::Unavailable,
         format_args!("etcdserver: the cell cannot pass the call on to etcd: {why}"),
+    )
+}
+
+fn unrecorded(ttl: i64, why: &Status) -> Status {
+    let need = format_args!("a lock with a lease of {ttl} s must first be recorded in the fence of etcd");
+    Status::new(
+        Code::Unavailable,
+        format_args!("etcdserver: {need}: {}; if etcd is gone, run `bramah etcd finish`", explained(why)),
     )
 }
 
@@ -96,7 +104,7 @@ impl Etcd {
             matches!(call.0.0, Method::Range | Method::Txn | Method::Compact),
             Status::of(Code::Unavailable, "a switch is under way"),
         );
-        if matches!(link.phase, Phase::Switching | Phase::Opening) {
+        if link.phase.is_switching() {
             return Err(Failed::NotDone(held));
         }
         let etcd = self.linked.to(&link.addresses).await.map_err(Failed::NotDone)?;
@@ -213,7 +221,11 @@ impl Handler {
             _ => {}
         }
         let mut passage = Passage::new();
-        let result = self.write_in_charge(&operation, &mut passage).await;
+        let result = tokio::select! {
+            biased;
+            result = self.write_in_charge(&operation, &mut passage) => result,
+            renewed = self.pass_switch(&operation) => Ok(renewed),
+        };
         let reply = match (&operation, &result) {
             _ if !passage.is_repeated => return result,
             (Operation::Grant { ttl, .. }, Err(status)) if *status == Error::LeaseExists.into() => {
@@ -248,15 +260,36 @@ impl Handler {
                 Some(link) if matches!(link.phase, Phase::Draining | Phase::Returning) => {
                     etcd.outwait(&link, passage).await?
                 }
-                link => match self.write_here(operation.clone()).await {
-                    // A switch has overtaken it.
-                    Err(status)
-                        if status == Error::Importing.into()
-                            && etcd.link().map(|it| it.turn) != link.map(|it| it.turn) => {}
-                    result => return result,
-                },
+                link => {
+                    self.announce_lock(operation, passage).await?;
+                    match self.write_here(operation.clone()).await {
+                        // A switch has overtaken it, or this replica did not know the lease of the lock yet.
+                        Err(status)
+                            if status == Error::Importing.into()
+                                && link.is_some_and(|it| it.phase.is_writable())
+                                && Instant::now() < passage.deadline => {}
+                        result => return result,
+                    }
+                }
             }
         }
+    }
+
+    /// Records the lease of a lock in the fence first, if it is the longest so far. Other writes never wait for the standby.
+    async fn announce_lock(&self, operation: &Operation, passage: &Passage) -> Result<(), Status> {
+        let due = |state: &State| Some((state.unrecorded_lock_ttl(operation)?, state.etcd_link()?.turn));
+        let mut backoff = Backoff::up_to(LOOK_EVERY);
+        while let Some((ttl, turn)) = self.cell().read(due) {
+            self.permit(|access| operation.permit(&access)).await?;
+            let recorded = timeout(PATIENCE, self.etcd.record_lock_ttl(turn, ttl)).await;
+            if let Err(why) = recorded.unwrap_or(Err(Status::TIMED_OUT))
+                && Instant::now() + PATIENCE >= passage.deadline
+            {
+                return Err(unrecorded(ttl, &why));
+            }
+            backoff.wait().await;
+        }
+        Ok(())
     }
 
     /// Takes the memory for etcd's response to a write, which arrives in one piece. The copy tells how long it will be.

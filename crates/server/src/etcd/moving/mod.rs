@@ -7,6 +7,7 @@ mod messages;
 mod record;
 mod comparison;
 mod forward;
+mod keep_alives;
 mod leases;
 mod copy;
 mod standby;

@@ -122,7 +122,7 @@ impl Etcd {
             .any(|it| it == addresses[0].trim_start_matches("https://"))
         {
             "these are the addresses of the cell itself"
-        } else if has(fence::NAME) || fence::exists(&etcd.outside).await? {
+        } else if has(fence::NAME) || fence::reliance(&etcd.outside).await?.is_some() {
             "etcd has the fence of another move; lift it with `bramah etcd unfence`"
         } else if !etcd.outside.call(ALARM, &pb::AlarmRequest::default()).await?.alarms.is_empty() {
             "etcd has an alarm; see `etcdctl alarm list`"
@@ -199,7 +199,8 @@ impl Etcd {
 
     /// `None` if etcd does not answer.
     async fn sees_fence(&self) -> Option<bool> {
-        timeout(CALL_LIMIT, async { fence::exists(&self.connections().await?.inside).await }).await.ok()?.ok()
+        let seen = timeout(CALL_LIMIT, async { fence::reliance(&self.connections().await?.inside).await });
+        Some(seen.await.ok()?.ok()?.is_some())
     }
 
     async fn finish(&self, link: Option<&Link>, discard: bool) -> Result<(), Status> {

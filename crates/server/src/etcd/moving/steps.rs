@@ -146,7 +146,9 @@ impl Etcd {
         self.align(turn, &Vec::from_iter(changed.map(|(id, ttl)| (id, Some(ttl))))).await?;
         // Last, because a change of Auth makes etcd put off the revocation of an expired lease.
         self.confirm_turn(turn).await?;
-        fence::prepare(&etcd.inside, &auth, etcd.fence_password()?, &self.reliance()).await?;
+        let reliance = self.reliance();
+        fence::prepare(&etcd.inside, &auth, etcd.fence_password()?, &reliance).await?;
+        self.take_step(turn, MoveStep::SetLockTtl(reliance.lock_ttl as i64)).await?;
         self.enter(turn, Phase::Switching, "").await
     }
 
@@ -165,6 +167,13 @@ impl Etcd {
         let behind = |_| refusal("the copy did not get the last writes in time");
         timeout(CALL_LIMIT / 2, self.until_revision(revision)).await.map_err(behind)?;
         self.copy_leases(&etcd.inside, turn, -1).await?;
+        // Only now does the copy know the time to live of every lease.
+        let (link, keyspace) = self.linked_keyspace()?;
+        let recorded = link.lock_ttl;
+        let longest = self.long(move || keyspace.longest_lock_ttl(recorded)).await?;
+        if longest > recorded {
+            self.record_lock_ttl(turn, longest).await?;
+        }
         self.take_step(
             turn,
             MoveStep::Enter { phase: Phase::Leading, revision: Some(revision), why: String::new() },

@@ -49,6 +49,8 @@ impl Storm {
         let is_rough = storm.random.random_ratio(1, 3);
         let mut clients = vec![storm.start_in(ETCD, straggle).1];
         clients.extend([(); 2].map(|()| storm.start_in(CELL, |it| use_keyspace(it, is_rough)).1));
+        let etcd = storm.addresses_of(ETCD);
+        clients.push(storm.start_in(CELL, |it| keyspace::take_longer_locks(it, etcd)).1);
         let (switches, pause_ms) =
             (Arc::<AtomicU64>::default(), if storm.plan.far_apart { 10_000 } else { 3_000 });
         clients.push(storm.start_in(CELL, |it| switch_back_and_forth(it, Arc::clone(&switches), pause_ms)).1);
