@@ -80,6 +80,17 @@ fn begin_switch_back(cell: &ProcessCell) -> Replica {
     Replica::spawn(&mut bramah(&["etcd", "switch", "--back", "--addresses", &cell.layout.addresses()]))
 }
 
+fn continue_from_backup(cell: &mut ProcessCell) {
+    let backup = cell.folder.path().join("backup");
+    cell.json(&["snapshot", "save", backup.to_str().unwrap()]);
+    cell.replicas.remove(0).kill();
+    let mut server = cell.layout.server(1, &cell.folder.path().join("restored"));
+    cell.replicas.push(Replica::spawn(server.arg("--restore-from").arg(backup)));
+    cell.wait_for_leader();
+    assert_eq!(move_of(cell)["state"], "restored");
+    cell.json(&["etcd", "finish"]);
+}
+
 /// Puts a key until it is told to stop, and checks that one watch sees each of these revisions.
 #[tokio::main(flavor = "current_thread")]
 async fn write_and_watch(address: String, stops: Arc<AtomicBool>) -> i64 {
@@ -343,14 +354,7 @@ fn a_copy_that_outlives_its_etcd_is_restored_and_waits_for_the_leases_of_its_loc
         cell.json(&[&["etcd"], &order[..]].concat());
     }
     drop(etcd);
-    let backup = cell.folder.path().join("backup");
-    cell.json(&["snapshot", "save", backup.to_str().unwrap()]);
-    cell.replicas.remove(0).kill();
-    let mut server = cell.layout.server(1, &cell.folder.path().join("restored"));
-    cell.replicas.push(Replica::spawn(server.arg("--restore-from").arg(backup)));
-    cell.wait_for_leader();
-    assert_eq!(move_of(&cell)["state"], "restored");
-    cell.json(&["etcd", "finish"]);
+    continue_from_backup(&mut cell);
     assert_eq!(stdout(&cell.run(&["etcd", "ls"])), "lock/7\nold\n");
     assert!(
         contend(&cell, 8, "other/8", 10)
@@ -362,6 +366,23 @@ fn a_copy_that_outlives_its_etcd_is_restored_and_waits_for_the_leases_of_its_loc
     assert!(look_until(warns, |does| *does));
     cell.json(&["cell", "resume", "--forget-leases"]);
     assert!(!look_until(warns, |does| !*does));
+}
+
+#[test]
+fn the_copy_has_the_new_time_to_live_of_a_lease_that_is_granted_again() {
+    let (etcd, mut cell) = following();
+    grant(&cell, 7, 100);
+    for order in [&["switch", "--force"], &["switch", "--back"]] {
+        cell.json(&[&["etcd"], &order[..]].concat());
+    }
+    call(&cell, methods::LEASE_REVOKE, pb::LeaseId { id: 7 }).unwrap();
+    grant(&cell, 7, 600);
+    put(&cell, "leased", 7).unwrap();
+    drop(etcd);
+    continue_from_backup(&mut cell);
+    let id = call(&cell, methods::LEASE_LEASES, pb::Empty {}).unwrap().leases[0].id;
+    let lease = call(&cell, methods::LEASE_TIME_TO_LIVE, pb::LeaseTimeToLiveRequest { id, keys: false });
+    assert!(lease.unwrap().granted_ttl >= 600);
 }
 
 #[test]

@@ -189,10 +189,18 @@ impl Etcd {
                 aligned.ok().filter(|()| self.revision() >= revision).ok_or(Status::TIMED_OUT)?;
                 Some(done(response))
             }
-            Operation::Grant { id, ttl } => self
-                .pass_on_call((LEASE_GRANT, &pb::LeaseGrantRequest { id, ttl }), passage)
-                .await?
-                .map(leased),
+            Operation::Grant { id, ttl } => {
+                let granted =
+                    self.pass_on_call((LEASE_GRANT, &pb::LeaseGrantRequest { id, ttl }), passage).await?;
+                // The leader compares only the ids, so it would take this for an earlier lease with the same one.
+                if let Some(ttl) = granted.as_ref().map(|it| it.ttl)
+                    && self.has_shorter_lease(id, ttl)
+                {
+                    let align = MoveStep::Align { leases: vec![(id, Some(ttl))], compacted: -1 };
+                    self.note(align).await.map_err(|_| Status::TIMED_OUT)?;
+                }
+                granted.map(leased)
+            }
             Operation::Revoke(id) => {
                 self.pass_on_call((LEASE_REVOKE, &pb::LeaseId { id }), passage).await?.map(done)
             }
@@ -201,6 +209,10 @@ impl Etcd {
             }
             _ => return Err(Error::Importing.into()),
         })
+    }
+
+    fn has_shorter_lease(&self, id: i64, ttl: i64) -> bool {
+        self.front.cell.read(|state| state.keyspace().leases().get(id).is_some_and(|own| own.ttl < ttl))
     }
 
     async fn txn_at_etcd(&self, txn: &Txn, passage: &mut Passage) -> Result<Option<Applied>, Status> {
@@ -228,8 +240,11 @@ impl Handler {
         };
         let reply = match (&operation, &result) {
             _ if !passage.is_repeated => return result,
-            (Operation::Grant { ttl, .. }, Err(status)) if *status == Error::LeaseExists.into() => {
-                Reply::Lease(*ttl)
+            (&Operation::Grant { id, ttl }, Err(status)) if *status == Error::LeaseExists.into() => {
+                if self.etcd.has_shorter_lease(id, ttl) {
+                    return Err(Status::TIMED_OUT);
+                }
+                Reply::Lease(ttl)
             }
             (Operation::Revoke(_), Err(status)) if *status == Error::LeaseNotFound.into() => Reply::Done,
             _ => return result,
