@@ -16,7 +16,7 @@ use prost::Message;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::messages;
-use super::record::{PATIENCE, explained};
+use super::record::PATIENCE;
 use crate::admission::Charge;
 use crate::etcd::audit::Audited;
 use crate::etcd::door::MOVING;
@@ -48,14 +48,6 @@ fn unavailable(why: impl std::fmt::Display) -> Status {
     Status::new(
         Code::Unavailable,
         format_args!("etcdserver: the cell cannot pass the call on to etcd: {why}"),
-    )
-}
-
-fn unrecorded(ttl: i64, why: &Status) -> Status {
-    let need = format_args!("a lock with a lease of {ttl} s must first be recorded in the fence of etcd");
-    Status::new(
-        Code::Unavailable,
-        format_args!("etcdserver: {need}: {}; if etcd is gone, run `bramah etcd finish`", explained(why)),
     )
 }
 
@@ -276,7 +268,7 @@ impl Handler {
                     etcd.outwait(&link, passage).await?
                 }
                 link => {
-                    self.announce_lock(operation, passage).await?;
+                    self.announce_lock(operation, passage.deadline).await?;
                     match self.write_here(operation.clone()).await {
                         // A switch has overtaken it, or this replica did not know the lease of the lock yet.
                         Err(status)
@@ -288,23 +280,6 @@ impl Handler {
                 }
             }
         }
-    }
-
-    /// Records the lease of a lock in the fence first, if it is the longest so far. Other writes never wait for the standby.
-    async fn announce_lock(&self, operation: &Operation, passage: &Passage) -> Result<(), Status> {
-        let due = |state: &State| Some((state.unrecorded_lock_ttl(operation)?, state.etcd_link()?.turn));
-        let mut backoff = Backoff::up_to(LOOK_EVERY);
-        while let Some((ttl, turn)) = self.cell().read(due) {
-            self.permit(|access| operation.permit(&access)).await?;
-            let recorded = timeout(PATIENCE, self.etcd.record_lock_ttl(turn, ttl)).await;
-            if let Err(why) = recorded.unwrap_or(Err(Status::TIMED_OUT))
-                && Instant::now() + PATIENCE >= passage.deadline
-            {
-                return Err(unrecorded(ttl, &why));
-            }
-            backoff.wait().await;
-        }
-        Ok(())
     }
 
     /// Takes the memory for etcd's response to a write, which arrives in one piece. The copy tells how long it will be.

@@ -3,6 +3,7 @@
 //! Every replica passes its clients' calls on while etcd is in charge (`forward`), and serves watches from its copy, so these do not
 //! notice a switch. The leader keeps that copy (`copy`), or keeps etcd current (`standby`), and takes the `steps` of a switch.
 
+mod long_locks;
 mod messages;
 mod record;
 mod comparison;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::internal::{Backoff, propose_tagged, until_state};
-use bramah_etcd::moving::fence::{self, Reliance};
+use bramah_etcd::moving::fence::Reliance;
 use bramah_etcd::moving::is_denial;
 use bramah_etcd::{Code, Status};
 use bramah_machine::internal::moving::{Link, Move, MoveStep, Phase};
@@ -90,15 +90,6 @@ impl Etcd {
         // A member that is leaving has no address.
         let replicas = replicas.filter(|it| !it.is_empty()).collect();
         Reliance { replicas, lock_ttl: cell.read(|state| state.progress().lock_ttl.unsigned_abs()) }
-    }
-
-    /// Makes `bramah etcd unfence` wait for locks with this time to live, so that the cell may grant and renew them.
-    pub(super) async fn record_lock_ttl(&self, turn: u64, ttl: i64) -> Result<(), Status> {
-        let reliance = Reliance { lock_ttl: ttl.unsigned_abs(), ..Reliance::default() };
-        match fence::confirm(&self.connections().await?.inside, &reliance).await? {
-            true => self.take_step(turn, MoveStep::SetLockTtl(ttl)).await,
-            false => Err(refusal("etcd has no fence")),
-        }
     }
 
     pub(super) fn revision(&self) -> i64 {

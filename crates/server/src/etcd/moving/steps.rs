@@ -167,13 +167,7 @@ impl Etcd {
         let behind = |_| refusal("the copy did not get the last writes in time");
         timeout(CALL_LIMIT / 2, self.until_revision(revision)).await.map_err(behind)?;
         self.copy_leases(&etcd.inside, turn, -1).await?;
-        // Only now does the copy know the time to live of every lease.
-        let (link, keyspace) = self.linked_keyspace()?;
-        let recorded = link.lock_ttl;
-        let longest = self.long(move || keyspace.longest_lock_ttl(recorded)).await?;
-        if longest > recorded {
-            self.record_lock_ttl(turn, longest).await?;
-        }
+        self.announce_copied_locks(turn).await?;
         self.take_step(
             turn,
             MoveStep::Enter { phase: Phase::Leading, revision: Some(revision), why: String::new() },

@@ -1,0 +1,62 @@
+//! Records the longest lease of a lock in etcd's fence before the cell grants or renews that lock (guarantee V-7).
+//!
+//! The standby may never get the lock itself, and `bramah etcd unfence` must still wait for it.
+
+use bramah_cell::internal::Backoff;
+use bramah_etcd::moving::fence::{self, Reliance};
+use bramah_etcd::{Code, Status};
+use bramah_machine::State;
+use bramah_machine::internal::moving::MoveStep;
+use bramah_machine::keyspace::Operation;
+use tokio::time::{Instant, timeout};
+
+use super::record::{PATIENCE, explained, refusal};
+use crate::etcd::service::{Etcd, Handler};
+use crate::front::LOOK_EVERY;
+
+fn unrecorded(ttl: i64, why: &Status) -> Status {
+    let need = format_args!("a lock with a lease of {ttl} s must first be recorded in the fence of etcd");
+    let why = explained(why);
+    Status::new(
+        Code::Unavailable,
+        format_args!("etcdserver: {need}: {why}; if etcd is gone, run `bramah etcd finish`"),
+    )
+}
+
+impl Handler {
+    /// Returns at once unless the operation asks for a lock with the longest lease so far.
+    pub(super) async fn announce_lock(&self, operation: &Operation, deadline: Instant) -> Result<(), Status> {
+        let due = |state: &State| Some((state.unrecorded_lock_ttl(operation)?, state.etcd_link()?.turn));
+        let mut backoff = Backoff::up_to(LOOK_EVERY);
+        while let Some((ttl, turn)) = self.cell().read(due) {
+            self.permit(|access| operation.permit(&access)).await?;
+            let recorded = timeout(PATIENCE, self.etcd.record_lock_ttl(turn, ttl)).await;
+            match recorded.unwrap_or(Err(Status::TIMED_OUT)) {
+                Ok(()) => break,
+                Err(why) if Instant::now() + PATIENCE >= deadline => return Err(unrecorded(ttl, &why)),
+                Err(_) => backoff.wait().await,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Etcd {
+    /// For the locks that etcd has granted. The copy must know the time to live of every lease.
+    pub(super) async fn announce_copied_locks(&self, turn: u64) -> Result<(), Status> {
+        let (link, keyspace) = self.linked_keyspace()?;
+        let recorded = link.lock_ttl;
+        match self.long(move || keyspace.longest_lock_ttl(recorded)).await? {
+            longest if longest > recorded => self.record_lock_ttl(turn, longest).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn record_lock_ttl(&self, turn: u64, ttl: i64) -> Result<(), Status> {
+        let reliance = Reliance { lock_ttl: ttl.unsigned_abs(), ..Reliance::default() };
+        match fence::confirm(&self.connections().await?.inside, &reliance).await? {
+            true => self.take_step(turn, MoveStep::SetLockTtl(ttl)).await,
+            false => Err(refusal("etcd has no fence")),
+        }
+    }
+}
