@@ -221,6 +221,15 @@ fn a_grant_that_a_switch_has_overtaken_may_be_repeated_before_it_is_answered() {
 }
 
 #[test]
+fn a_switch_between_distant_cells_completes_although_locks_get_longer() {
+    if !is_full() {
+        return println!("LEFT OUT: it is slow, and needs --full");
+    }
+    let report = storm(344, &["--faults", "move"]);
+    assert!(anomalies(&report).is_empty(), "{:?}", anomalies(&report));
+}
+
+#[test]
 fn a_handle_whose_number_a_rollback_gives_out_again_loses_its_lock() {
     if !is_full() {
         return println!("LEFT OUT: it is slow, and needs --full");

@@ -6,11 +6,11 @@ use bramah_cell::internal::Backoff;
 use bramah_etcd::moving::fence::{self, Reliance};
 use bramah_etcd::{Code, Status};
 use bramah_machine::State;
-use bramah_machine::internal::moving::MoveStep;
+use bramah_machine::internal::moving::{MoveStep, UNKNOWN_TTL};
 use bramah_machine::keyspace::Operation;
 use tokio::time::{Instant, timeout};
 
-use super::record::{PATIENCE, explained, refusal};
+use super::record::{OVERTAKEN, PATIENCE, explained, refusal};
 use crate::etcd::service::{Etcd, Handler};
 use crate::front::LOOK_EVERY;
 
@@ -42,14 +42,27 @@ impl Handler {
 }
 
 impl Etcd {
-    /// For the locks that etcd has granted. The copy must know the time to live of every lease.
+    /// What a new fence must record, as far as that is known before calls wait.
+    pub(super) async fn first_reliance(&self) -> Result<Reliance, Status> {
+        let known = self.reliance();
+        Ok(match self.longest_copied_lock(known.lock_ttl as i64).await? {
+            UNKNOWN_TTL => known,
+            longest => Reliance { lock_ttl: longest.unsigned_abs(), ..known },
+        })
+    }
+
+    /// Records the locks that etcd has granted since. The copy must know the time to live of every lease.
     pub(super) async fn announce_copied_locks(&self, turn: u64) -> Result<(), Status> {
-        let (link, keyspace) = self.linked_keyspace()?;
-        let recorded = link.lock_ttl;
-        match self.long(move || keyspace.longest_lock_ttl(recorded)).await? {
+        let recorded = self.link().ok_or(OVERTAKEN)?.lock_ttl;
+        match self.longest_copied_lock(recorded).await? {
             longest if longest > recorded => self.record_lock_ttl(turn, longest).await,
             _ => Ok(()),
         }
+    }
+
+    async fn longest_copied_lock(&self, known: i64) -> Result<i64, Status> {
+        let keyspace = self.linked_keyspace()?.1;
+        self.long(move || keyspace.longest_lock_ttl(known)).await
     }
 
     async fn record_lock_ttl(&self, turn: u64, ttl: i64) -> Result<(), Status> {

@@ -144,9 +144,9 @@ impl Etcd {
         let changed =
             renewed.into_iter().filter(|(id, ttl)| *ttl > 0 && ours.get(*id).is_none_or(|it| it.ttl != *ttl));
         self.align(turn, &Vec::from_iter(changed.map(|(id, ttl)| (id, Some(ttl))))).await?;
+        let reliance = self.first_reliance().await?;
         // Last, because a change of Auth makes etcd put off the revocation of an expired lease.
         self.confirm_turn(turn).await?;
-        let reliance = self.reliance();
         fence::prepare(&etcd.inside, &auth, etcd.fence_password()?, &reliance).await?;
         self.take_step(turn, MoveStep::SetLockTtl(reliance.lock_ttl as i64)).await?;
         self.enter(turn, Phase::Switching, "").await

@@ -4,7 +4,7 @@
 //! must fit one history.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bramah_etcd::keyspace::{ImportStep, Keyspace, Totals};
@@ -51,11 +51,12 @@ impl Storm {
         clients.extend([(); 2].map(|()| storm.start_in(CELL, |it| use_keyspace(it, is_rough)).1));
         let etcd = storm.addresses_of(ETCD);
         clients.push(storm.start_in(CELL, |it| keyspace::take_longer_locks(it, etcd)).1);
-        let (switches, pause_ms) =
-            (Arc::<AtomicU64>::default(), if storm.plan.far_apart { 10_000 } else { 3_000 });
-        clients.push(storm.start_in(CELL, |it| switch_back_and_forth(it, Arc::clone(&switches), pause_ms)).1);
+        let pause_ms = if storm.plan.far_apart { 10_000 } else { 3_000 };
+        let operator = Arc::new(Operator { pause_ms, ..Operator::default() });
+        clients.push(storm.start_in(CELL, |it| switch_back_and_forth(it, Arc::clone(&operator))).1);
         storm.run_faults(faults, &[]);
         storm.heal();
+        operator.is_patient.store(true, Relaxed);
         storm.timeline.note(None, Kind::Healed, "all brief faults are over");
         for phase in [Phase::Following, Phase::Leading] {
             let has_ended = |it: Phase| is_rough && it == Phase::Alone;
@@ -66,7 +67,7 @@ impl Storm {
         storm.stopping.store(true, Relaxed);
         storm.wait_for_clients(&clients, "not all clients ended");
         storm.wait_until(CONVERGENCE_LIMIT_MS, |it| it.difference_of_sides().is_none());
-        storm.fired.insert("switches", switches.load(Relaxed));
+        storm.fired.insert("switches", operator.switches.load(Relaxed));
         storm.check_move()
     }
 
@@ -127,8 +128,18 @@ async fn follow(application: Application, addresses: Vec<String>, totals: Totals
     }
 }
 
-/// Counts the orders that were accepted. One may come while the switch before it is under way.
-async fn switch_back_and_forth(application: Application, switches: Arc<AtomicU64>, pause_ms: u64) {
+#[derive(Default)]
+struct Operator {
+    /// How many orders were accepted.
+    switches: AtomicU64,
+    /// The longest pause between two orders, so that one may come while the switch before it is under way.
+    pause_ms: u64,
+    /// Whether each switch gets the time to complete.
+    is_patient: AtomicBool,
+}
+
+async fn switch_back_and_forth(application: Application, operator: Arc<Operator>) {
+    let Operator { switches, pause_ms, is_patient } = &*operator;
     let (mut connection, mut random) =
         (Connection::new(&application, 0), StdRng::seed_from_u64(application.seed));
     let orders = [Order::Switch { force: true, no_root_certificate: false }, Order::SwitchBack]
@@ -138,7 +149,9 @@ async fn switch_back_and_forth(application: Application, switches: Arc<AtomicU64
         if send(&mut connection, order).await.is_ok() {
             switches.fetch_add(1, Relaxed);
         }
-        sleep(Duration::from_millis(random.random_range(0..pause_ms))).await;
+        let pause_ms =
+            if is_patient.load(Relaxed) { 2 * pause_ms } else { random.random_range(0..*pause_ms) };
+        sleep(Duration::from_millis(pause_ms)).await;
     }
 }
 
