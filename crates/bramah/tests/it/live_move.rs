@@ -1,13 +1,16 @@
 //! `bramah etcd follow`, `switch` and `finish`. A second cell stands in for etcd; `cargo xtask conformance` uses the real one.
 
+use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-use bramah_client::transport::Tcp;
+use bramah_client::transport::{Listener, Stream, Tcp, Transport};
 use bramah_etcd::methods::{self, Typed};
 use bramah_etcd::moving::Upstream;
 use bramah_etcd::pb::watch_request::RequestUnion;
 use bramah_etcd::{Client, Status, pb};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use prost::Message;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -76,16 +79,43 @@ fn grant(cell: &ProcessCell, id: i64, ttl: i64) {
     call(cell, methods::LEASE_GRANT, pb::LeaseGrantRequest { id, ttl }).unwrap();
 }
 
+fn only_time_to_live(cell: &ProcessCell) -> i64 {
+    let id = call(cell, methods::LEASE_LEASES, pb::Empty {}).unwrap().leases[0].id;
+    call(cell, methods::LEASE_TIME_TO_LIVE, pb::LeaseTimeToLiveRequest { id, keys: false })
+        .unwrap()
+        .granted_ttl
+}
+
+/// The command that lifts the fence.
+fn unfence(etcd: &ProcessCell, cell: &ProcessCell, flags: &[&str]) -> Command {
+    let mut command =
+        bramah(&["etcd", "unfence", "--from", &etcd.layout.addresses(), "--from-user", "bramah-fence"]);
+    command
+        .arg("--from-password-file")
+        .arg(cell.folder.path().join("credentials/_etcd/fence-password"))
+        .args(flags);
+    command
+}
+
 fn begin_switch_back(cell: &ProcessCell) -> Replica {
     Replica::spawn(&mut bramah(&["etcd", "switch", "--back", "--addresses", &cell.layout.addresses()]))
 }
 
+fn save_backup(cell: &ProcessCell) {
+    cell.json(&["snapshot", "save", cell.folder.path().join("backup").to_str().unwrap()]);
+}
+
 fn continue_from_backup(cell: &mut ProcessCell) {
     let backup = cell.folder.path().join("backup");
-    cell.json(&["snapshot", "save", backup.to_str().unwrap()]);
     cell.replicas.remove(0).kill();
     let mut server = cell.layout.server(1, &cell.folder.path().join("restored"));
-    cell.replicas.push(Replica::spawn(server.arg("--restore-from").arg(backup)));
+    cell.replicas.push(Replica::spawn(
+        server
+            .arg("--mirror-credentials")
+            .arg(cell.folder.path().join("credentials"))
+            .arg("--restore-from")
+            .arg(backup),
+    ));
     cell.wait_for_leader();
     assert_eq!(move_of(cell)["state"], "restored");
     cell.json(&["etcd", "finish"]);
@@ -237,7 +267,7 @@ fn a_longer_lock_is_recorded_in_the_fence_before_it_is_granted() {
 
 #[test]
 fn a_rehearsal_is_discarded_and_a_lifted_fence_stops_the_cell() {
-    let (etcd, cell) = following();
+    let (etcd, mut cell) = following();
     let address = etcd.layout.addresses();
     call(&etcd, methods::ROLE_ADD, pb::Name { name: "late".into() }).unwrap();
     assert_fails(&cell.run(&["etcd", "switch", "--force"]), 1, &["users or roles were changed"]);
@@ -258,9 +288,10 @@ fn a_rehearsal_is_discarded_and_a_lifted_fence_stops_the_cell() {
     put(&etcd, "open", 0).unwrap();
     assert_eq!(look_until(|| move_of(&cell), |it| it["state"] != "leading")["state"], "unfenced");
     put(&cell, "second", 0).unwrap_err();
-    assert_fails(&cell.run(&["etcd", "finish"]), 1, &["both sides would accept writes"]);
     drop(etcd);
-    cell.json(&["etcd", "finish"]);
+    assert_fails(&cell.run(&["etcd", "finish"]), 1, &["restore a backup"]);
+    save_backup(&cell);
+    continue_from_backup(&mut cell);
     put(&cell, "goes on", 0).unwrap();
 }
 
@@ -279,6 +310,8 @@ fn a_cell_that_restarts_while_it_is_in_charge_waits_for_etcd_or_for_the_operator
     assert_eq!(look_until(|| move_of(&cell), |it| it["state"] != "leading")["state"], "returning");
     cell.json(&["etcd", "finish"]);
     assert_eq!(put(&cell, "goes on", 0), Ok(4));
+    grant(&cell, 7, 10);
+    assert!(put(&cell, "lock/7", 7).unwrap_err().message.contains("lock-delay"), "etcd may have granted it");
 }
 
 #[test]
@@ -326,6 +359,32 @@ fn a_user_of_the_fence_that_has_no_role_yet_does_not_keep_the_cell_out() {
     assert_eq!(runtime.block_on(upstream.header()).unwrap().revision, 2);
 }
 
+/// Abandoned sign-ins would keep a slow etcd busy for ever.
+#[test]
+fn callers_that_give_up_do_not_multiply_the_sign_ins() {
+    struct Counted(Arc<AtomicUsize>);
+    impl Transport for Counted {
+        fn connect(&self, address: &str) -> BoxFuture<'static, std::io::Result<Box<dyn Stream>>> {
+            self.0.fetch_add(1, Relaxed);
+            Tcp.connect(address)
+        }
+
+        fn listen(&self, address: &str) -> BoxFuture<'static, std::io::Result<Box<dyn Listener>>> {
+            Tcp.listen(address)
+        }
+    }
+    let (etcd, count) = (ProcessCell::start(1), Arc::<AtomicUsize>::default());
+    let upstream =
+        || Upstream::new(Arc::new(Counted(Arc::clone(&count))), vec![etcd.layout.addresses()], vec![None]);
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let first = upstream();
+        assert!((0..3).all(|_| first.client().now_or_never().is_none()));
+        first.client().await.unwrap();
+        upstream().succeeding(&first).client().await.unwrap();
+    });
+    assert_eq!(count.load(Relaxed), 1);
+}
+
 #[test]
 fn a_copy_of_an_etcd_that_has_lost_its_past_grants_no_lock() {
     let (mut etcd, cell) = following();
@@ -348,14 +407,14 @@ fn a_copy_that_outlives_its_etcd_is_restored_and_waits_for_the_leases_of_its_loc
         grant(cell, id, ttl);
         put(cell, key, id)
     };
-    contend(&cell, 7, "lock/7", 300).unwrap();
-    // The copy learns the time to live after the key. A switch needs it.
-    for order in [&["switch", "--force"], &["switch", "--back"]] {
-        cell.json(&[&["etcd"], &order[..]].concat());
-    }
+    contend(&etcd, 7, "lock/7", 300).unwrap();
+    let revision = || cell.json(&["etcd", "status"])["revision"].take();
+    assert_eq!(look_until(revision, |it| *it == 3), 3);
     drop(etcd);
+    save_backup(&cell);
     continue_from_backup(&mut cell);
     assert_eq!(stdout(&cell.run(&["etcd", "ls"])), "lock/7\nold\n");
+    assert_eq!(only_time_to_live(&cell), 300);
     assert!(
         contend(&cell, 8, "other/8", 10)
             .unwrap_err()
@@ -364,6 +423,7 @@ fn a_copy_that_outlives_its_etcd_is_restored_and_waits_for_the_leases_of_its_loc
     );
     let warns = || stdout(&cell.run(&["status"])).contains("--forget-leases");
     assert!(look_until(warns, |does| *does));
+
     cell.json(&["cell", "resume", "--forget-leases"]);
     assert!(!look_until(warns, |does| !*does));
 }
@@ -379,10 +439,49 @@ fn the_copy_has_the_new_time_to_live_of_a_lease_that_is_granted_again() {
     grant(&cell, 7, 600);
     put(&cell, "leased", 7).unwrap();
     drop(etcd);
+    save_backup(&cell);
     continue_from_backup(&mut cell);
-    let id = call(&cell, methods::LEASE_LEASES, pb::Empty {}).unwrap().leases[0].id;
-    let lease = call(&cell, methods::LEASE_TIME_TO_LIVE, pb::LeaseTimeToLiveRequest { id, keys: false });
-    assert!(lease.unwrap().granted_ttl >= 600);
+    assert_eq!(only_time_to_live(&cell), 600);
+}
+
+/// Guarantees L-9 and V-7.
+#[test]
+fn a_restored_cell_learns_its_later_locks_from_the_fence_and_a_finished_move_records_none() {
+    let (etcd, mut cell) = following();
+    cell.json(&["etcd", "switch", "--force"]);
+    save_backup(&cell);
+    grant(&cell, 7, 3_600);
+    put(&cell, "lock/7", 7).unwrap();
+    continue_from_backup(&mut cell);
+    assert!(look_until(|| stdout(&cell.run(&["status"])).contains("--forget-leases"), |does| *does));
+
+    cell.replicas.remove(0).kill();
+    let run = |flags| unfence(&etcd, &cell, flags).output().unwrap();
+    assert_fails(&run(&["--cell-has-stopped"]), 1, &["the move was finished", "--lock-delay"]);
+    assert!(run(&["--cell-has-stopped", "--lock-delay", "0s"]).status.success());
+}
+
+#[test]
+fn a_standby_that_is_full_is_reported() {
+    let (etcd, cell) = following();
+    cell.json(&["etcd", "switch", "--force"]);
+    let alarm = pb::AlarmRequest { action: 1, member_id: 1, alarm: 1 };
+    call_inside(&etcd, methods::ALARM, alarm).unwrap();
+    put(&cell, "new", 0).unwrap();
+    let is_reported = |it: &Value| it["problem"].as_str().is_some_and(|it| it.contains("space exceeded"));
+    assert!(is_reported(&look_until(|| move_of(&cell), is_reported)));
+}
+
+#[test]
+fn a_keep_alive_leaves_a_member_of_etcd_that_hangs() {
+    let (etcd, cell) = (ProcessCell::start(3), ProcessCell::start(1));
+    await_keyspace(&cell);
+    let follower = etcd.wait_for_leader() % 3;
+    let addresses = etcd.layout.addresses();
+    cell.json(&["etcd", "follow", "--from", addresses.split(',').nth(follower).unwrap()]);
+    grant(&cell, 7, 600);
+    etcd.replicas[follower].signal(Signal::STOP);
+    assert_eq!(keep_alive(&cell, 7), Ok(600));
 }
 
 #[test]

@@ -38,6 +38,11 @@ pub struct Reliance {
     pub lock_ttl: u64,
 }
 
+impl Reliance {
+    /// The [`lock_ttl`](Reliance::lock_ttl) of a cell that has finished the move, and so records no more locks.
+    pub const UNBOUNDED: u64 = u64::MAX;
+}
+
 /// Auth as it was. The order of the fields is part of the stored format.
 #[derive(Serialize, Deserialize)]
 struct Before {
@@ -134,7 +139,7 @@ pub async fn prepare(
     for user in [NAME, ROOT].into_iter().filter(|user| *user == NAME || !before.is_enabled) {
         let request =
             pb::UserAddRequest { name: user.to_owned(), password: password.to_owned(), ..Default::default() };
-        unless(Error::UserExists, etcd.call(USER_ADD, &request).await)?;
+        unless(Error::UserExists, etcd.call_hashing(USER_ADD, &request).await)?;
         grant(etcd, user, ROOT).await?;
     }
     etcd.sign_in().await
@@ -146,7 +151,7 @@ pub async fn close(etcd: &Upstream, auth: &Auth, password: &str) -> Result<(), S
     let revocations = stream::iter(before.revoked()).map(|(user, role)| revoke(etcd, user, role));
     revocations.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
     if before.root.flatten().is_some() {
-        etcd.call(USER_CHANGE_PASSWORD, &password_of(ROOT, password)).await?;
+        etcd.call_hashing(USER_CHANGE_PASSWORD, &password_of(ROOT, password)).await?;
     }
     if !before.is_enabled {
         etcd.call(AUTH_ENABLE, &pb::Empty {}).await?;
@@ -240,7 +245,7 @@ pub async fn lift<F: Future<Output = Result<(), Status>>>(
             is_complete = request.is_some();
             if let Some(request) = request {
                 may_go_on().await?;
-                etcd.call(USER_CHANGE_PASSWORD, &request).await?;
+                etcd.call_hashing(USER_CHANGE_PASSWORD, &request).await?;
             }
         }
         may_go_on().await?;

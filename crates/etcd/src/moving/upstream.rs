@@ -7,7 +7,7 @@ use bramah_machine::keyspace::Error;
 use bramah_wire::transport::Transport;
 use prost::Message;
 use tokio::sync::Mutex;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::methods::{AUTHENTICATE, RANGE, STATUS, Typed, USER_LIST};
 use crate::{Client, Code, Status, pb};
@@ -15,8 +15,12 @@ use crate::{Client, Code, Status, pb};
 /// By this, etcd's metrics tell the cell from other clients.
 pub(super) const LABEL: &str = "bramah";
 
-/// How long one member may take to accept a connection and a password, and to answer a small call.
+/// How long one member may take to accept a connection, and to answer a small call.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+
+/// How long a member that still answers may take to hash a password. It goes on when the caller gives up, so repeating makes it slower.
+const HASH_LIMIT: Duration = Duration::from_secs(60);
+const PROBE_PAUSE: Duration = Duration::from_millis(250);
 
 /// Each change of Auth invalidates etcd's JWTs, so one denial proves nothing.
 const TRIES: usize = 4;
@@ -45,11 +49,12 @@ impl From<Failed> for Status {
 }
 
 /// An etcd, and the identities with which to use it.
+#[derive(Clone)]
 pub struct Upstream {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) addresses: Vec<String>,
     logins: Vec<Login>,
-    current: Mutex<Current>,
+    current: Arc<Mutex<Current>>,
 }
 
 #[derive(Default)]
@@ -76,25 +81,51 @@ pub fn is_denial(status: &Status) -> bool {
             .any(|text| status.message.ends_with(text))
 }
 
+/// Waits for work that hashes a password, for as long as the member answers other calls.
+async fn while_answering<T>(client: &Client, work: impl Future<Output = T>) -> Option<T> {
+    let silence = async {
+        sleep(PROBE_PAUSE).await;
+        while timeout(ANSWER_LIMIT, client.call(STATUS, &pb::Empty {})).await.is_ok() {
+            sleep(PROBE_PAUSE).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        result = timeout(HASH_LIMIT, work) => result.ok(),
+        () = silence => None,
+    }
+}
+
 impl Upstream {
     /// The addresses have no scheme. The first login that etcd accepts is used.
     pub fn new(transport: Arc<dyn Transport>, addresses: Vec<String>, logins: Vec<Login>) -> Upstream {
-        Upstream { transport, addresses, logins, current: Mutex::default() }
+        Upstream { transport, addresses, logins, current: Arc::default() }
     }
 
-    /// The present connection, or a new one. Cancel-safe.
+    /// Goes on with the member, the connection and the token of an earlier one for the same addresses.
+    #[must_use]
+    pub fn succeeding(self, earlier: &Upstream) -> Upstream {
+        Upstream { current: Arc::clone(&earlier.current), ..self }
+    }
+
+    /// The present connection, or a new one. That is completed even if the caller gives up, so only one sign-in is under way.
     pub async fn client(&self) -> Result<Arc<Client>, Status> {
-        let (mut current, mut failure) = (self.current.lock().await, SILENT);
+        let mut current = Arc::clone(&self.current).lock_owned().await;
+        if let Some(client) = &current.client {
+            return Ok(Arc::clone(client));
+        }
+        let etcd = self.clone();
+        tokio::spawn(async move { etcd.connect_to_any(&mut current).await })
+            .await
+            .unwrap_or(Err(Status::STOPPED))
+    }
+
+    async fn connect_to_any(&self, current: &mut Current) -> Result<Arc<Client>, Status> {
+        let mut failure = SILENT;
         for _ in 0..self.addresses.len() {
-            if current.client.is_some() {
-                break;
-            }
             let address = &self.addresses[current.member];
-            match timeout(ANSWER_LIMIT, self.connect(address, &mut current.token))
-                .await
-                .unwrap_or(Err(SILENT))
-            {
-                Ok(client) => current.client = Some(Arc::new(client)),
+            match self.connect(address, &mut current.token).await {
+                Ok(client) => return Ok(Arc::clone(current.client.insert(Arc::new(client)))),
                 Err(status) if is_denial(&status) => return Err(status),
                 Err(status) => {
                     failure = Status::new(
@@ -105,15 +136,22 @@ impl Upstream {
                 }
             }
         }
-        current.client.clone().ok_or(failure)
+        Err(failure)
     }
 
     async fn connect(&self, address: &str, token: &mut Option<String>) -> Result<Client, Status> {
-        let mut client = Client::connect(&*self.transport, address).await?;
+        let mut client =
+            timeout(ANSWER_LIMIT, Client::connect(&*self.transport, address)).await.unwrap_or(Err(SILENT))?;
         client.label = Some(LABEL);
-        if let Some(token) = token {
-            return client.with_token(token);
+        match token {
+            Some(token) => client.with_token(token),
+            None => {
+                while_answering(&client, self.try_logins(client.clone(), token)).await.unwrap_or(Err(SILENT))
+            }
         }
+    }
+
+    async fn try_logins(&self, client: Client, token: &mut Option<String>) -> Result<Client, Status> {
         for login in &self.logins {
             let Some((name, password)) = login.clone() else {
                 // A refused certificate shows only with the first call.
@@ -218,6 +256,19 @@ impl Upstream {
         request: &Q,
     ) -> Result<R, Status> {
         Ok(self.call_within((method, request), ANSWER_LIMIT).await?)
+    }
+
+    /// The same for a call that hashes a password.
+    pub(super) async fn call_hashing<Q: Message>(
+        &self,
+        method: Typed<Q, pb::Done>,
+        request: &Q,
+    ) -> Result<(), Status> {
+        let client = self.client().await?;
+        match while_answering(&client, self.call_within((method, request), HASH_LIMIT)).await {
+            Some(result) => Ok(result.map(drop)?),
+            None => Err(self.failed(&client, SILENT).into()),
+        }
     }
 
     /// The request whose header has the revision of the latest acknowledged write.

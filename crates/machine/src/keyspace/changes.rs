@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Keyspace;
 use super::key_range::KeyRange;
-use super::leases::MAX_TTL;
+use super::leases::{MAX_TTL, MIN_TTL};
 use super::store::Store;
 use super::version::{KeyEvent, Version, bytes_of};
 use crate::claims::Claims;
@@ -15,8 +15,8 @@ use crate::claims::Claims;
 /// How many operations etcd accepts in a transaction by default.
 pub const MAX_CHANGES: usize = 128;
 
-/// A copied lease has this time to live until the real one is known.
-pub const UNKNOWN_TTL: i64 = MAX_TTL;
+/// The time to live of a copied lease that etcd no longer knew when it was asked.
+pub const UNKNOWN_TTL: i64 = MIN_TTL;
 
 /// A part of a revision. The order is part of the durable format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

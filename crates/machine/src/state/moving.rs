@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::State;
@@ -98,7 +99,10 @@ impl Move {
             MoveStep::SetAuthRevision(revision) => link.auth_revision = revision,
             MoveStep::SetLockTtl(ttl) => {
                 link.lock_ttl = link.lock_ttl.max(ttl);
-                state.note_lock_ttl(ttl);
+                match link.phase {
+                    Phase::Restored => state.learn_lock_ttl(ttl),
+                    _ => state.note_lock_ttl(ttl),
+                }
             }
             // All leases begin anew if the cell takes charge.
             MoveStep::Renew { .. } if is_copy => return Ok(()),
@@ -106,7 +110,13 @@ impl Move {
                 let is_renewed = state.keyspace.repeat_renewal(id, ttl, &state.claims, state.time_ms);
                 return is_renewed.then_some(()).ok_or_else(overtaken);
             }
-            MoveStep::End if !is_copy && !matches!(link.phase, Phase::Copying | Phase::Draining) => {
+            MoveStep::End
+                if !is_copy && !matches!(link.phase, Phase::Copying | Phase::Draining | Phase::Unfenced) =>
+            {
+                // The fence may have been lifted while the cell was down.
+                if link.phase == Phase::Returning {
+                    state.await_leases(Bytes::new(), state.time_ms);
+                }
                 if !link.phase.is_writable() {
                     state.keyspace.leases.renew_all(state.time_ms);
                 }
@@ -224,12 +234,9 @@ impl State {
 
     /// After the restored moment, either side may have taken over.
     pub(crate) fn doubt_etcd_link(&mut self) {
-        let link = self.etcd_link().and_then(|link| match link.phase {
-            Phase::Alone => None,
-            Phase::Discarded => Some(Link::clone(link)),
-            _ => Some(entered(Link::clone(link), Phase::Restored)),
-        });
-        self.set_etcd_link(link);
+        if let Some(link) = self.etcd_link().filter(|link| link.phase != Phase::Discarded) {
+            self.set_etcd_link(Some(entered(Link::clone(link), Phase::Restored)));
+        }
     }
 
     fn set_etcd_link(&mut self, link: Option<Link>) {

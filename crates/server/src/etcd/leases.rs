@@ -119,15 +119,21 @@ impl Handler {
         pb::LeaseTimeToLiveRequest { id, keys: with_keys }: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
         self.etcd.prepare_read(false).await?;
-        let (lease, store) = self.look(|keyspace, access| {
-            if with_keys {
-                access.permit_reading_lease(id)?;
-            }
-            Ok((keyspace.leases().get(id), keyspace.store().clone()))
-        })?;
+        let look = || {
+            self.look(|keyspace, access| {
+                if with_keys {
+                    access.permit_reading_lease(id)?;
+                }
+                Ok((keyspace.leases().get(id), keyspace.store().clone()))
+            })
+        };
+        look()?;
+        let of_etcd =
+            self.ask_etcd(LEASE_TIME_TO_LIVE, &pb::LeaseTimeToLiveRequest { id, keys: with_keys }).await?;
+        // A switch may have held the call.
+        let (lease, store) = look()?;
         let header = Some(self.etcd.header(store.revision()));
-        let request = pb::LeaseTimeToLiveRequest { id, keys: with_keys };
-        if let Some(response) = self.ask_etcd(LEASE_TIME_TO_LIVE, &request).await? {
+        if let Some(response) = of_etcd {
             return Ok(pb::LeaseTimeToLiveResponse { header, ..response });
         }
         let Some(lease) = lease else {

@@ -28,8 +28,8 @@ pub(super) struct Linked {
     pub(super) is_stale: watch::Sender<bool>,
     /// One read at a time is compared with the copy.
     pub(super) sampling: Arc<Semaphore>,
-    /// When the files were read.
-    read_at: Mutex<Instant>,
+    /// When the files were read, or `None` if they must be read again.
+    read_at: Mutex<Option<Instant>>,
 }
 
 pub(super) struct Connections {
@@ -66,29 +66,40 @@ impl Connections {
 impl Linked {
     pub(super) fn new(dialer: Dialer) -> Linked {
         let (is_stale, sampling) = (watch::Sender::new(false), Arc::new(Semaphore::new(1)));
-        Linked { dialer, known: Mutex::default(), is_stale, sampling, read_at: Mutex::new(Instant::now()) }
+        Linked { dialer, known: Mutex::default(), is_stale, sampling, read_at: Mutex::default() }
     }
 
     pub(super) async fn to(&self, addresses: &[String]) -> Result<Arc<Connections>, Status> {
-        if let Some((_, connections)) = self.known.lock().as_ref().filter(|(known, _)| known == addresses) {
-            return Ok(Arc::clone(connections));
+        let known = || {
+            self.known.lock().as_ref().filter(|(known, _)| known == addresses).map(|(_, it)| Arc::clone(it))
+        };
+        if let Some(connections) = known().filter(|_| self.read_at.lock().is_some()) {
+            return Ok(connections);
         }
         let (dialer, members) = (self.dialer.clone(), addresses.to_vec());
         let read = match dialer.fence_password {
             Some(_) => Ok(connections(&dialer, &members)),
             None => tokio::task::spawn_blocking(move || connections(&dialer, &members)).await,
         };
-        let connections = Arc::new(read.map_err(|_| Status::STOPPED)??);
-        *self.read_at.lock() = Instant::now();
+        let mut connections = read.map_err(|_| Status::STOPPED)??;
+        if let Some(earlier) = known() {
+            connections.outside = connections.outside.succeeding(&earlier.outside);
+            connections.inside = connections.inside.succeeding(&earlier.inside);
+        }
+        let connections = Arc::new(connections);
+        *self.read_at.lock() = Some(Instant::now());
         *self.known.lock() = Some((addresses.to_vec(), Arc::clone(&connections)));
         Ok(connections)
     }
 
-    /// Has the files read again, unless that was done within this time.
-    pub(super) fn forget(&self, after: Duration) {
-        if self.read_at.lock().elapsed() >= after {
-            *self.known.lock() = None;
-        }
+    /// Has the files read again for the next sign-in, unless that was done within this time.
+    pub(super) fn reread(&self, after: Duration) {
+        self.read_at.lock().take_if(|at| at.elapsed() >= after);
+    }
+
+    /// Closes the connections.
+    pub(super) fn forget(&self) {
+        *self.known.lock() = None;
     }
 }
 

@@ -20,6 +20,10 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(3);
 
 const SIGN_IN: &str = "if etcd has a fence, give --from-user bramah-fence, and --from-password-file with the password of the fence";
 const KILL_REPLICAS: &str = "kill all replicas, or run `bramah etcd switch --back` if the cell works; give --force if their machines are off, or if the cell is not in charge";
+const FINISHED: &str =
+    "the move was finished, so etcd knows neither the later writes of the cell nor its later locks";
+const STATE_DELAY: &str =
+    "restore a backup of the cell; to use etcd's old data, give the longest lease of a lock as --lock-delay";
 
 pub(super) async fn run(shared: &Shared, args: &UnfenceArgs) -> Result<(), Failure> {
     let (url, access) = (&args.source.from, &args.source.access);
@@ -36,6 +40,9 @@ pub(super) async fn run(shared: &Shared, args: &UnfenceArgs) -> Result<(), Failu
     if let Some(reliance) = fence::reliance(&etcd).await.map_err(failure)? {
         let check = || check_cell_has_stopped(&etcd, &reliance.replicas, args);
         check().await?;
+        if reliance.lock_ttl == fence::Reliance::UNBOUNDED && args.lock_delay.is_none() {
+            return Err(Failure::refused(FINISHED).with_next(STATE_DELAY));
+        }
         let delay = args.lock_delay.unwrap_or(Duration::from_secs(reliance.lock_ttl));
         if !delay.is_zero() {
             eprintln!(

@@ -1,5 +1,6 @@
 //! Repeats the revisions of etcd in the keyspace, while etcd is in charge.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 
 use super::comparison::has_same_revision;
-use super::leases::LEASE_PAUSE;
+use super::leases::{self, LEASE_PAUSE};
 use super::record::{OVERTAKEN, Worked, refusal};
 use crate::etcd::linked::Connections;
 use crate::etcd::service::Etcd;
@@ -79,13 +80,17 @@ impl Etcd {
         };
         let Err(status) = tokio::select! {
             ended = reading => ended,
-            ended = self.write_revisions(receiver) => return ended,
+            ended = self.write_revisions(&etcd.inside, receiver) => return ended,
             ended = self.supervise_copy(&etcd, worked) => ended,
         };
         Err(etcd.inside.failed(&client, status).into())
     }
 
-    async fn write_revisions(&self, mut waiting: mpsc::Receiver<Revision>) -> Result<Infallible, Status> {
+    async fn write_revisions(
+        &self,
+        etcd: &Upstream,
+        mut waiting: mpsc::Receiver<Revision>,
+    ) -> Result<Infallible, Status> {
         let mut next = None;
         loop {
             let (number, changes, _memory) = match next.take() {
@@ -117,11 +122,29 @@ impl Etcd {
                 }
                 revisions.push(revision.1);
             }
-            let step = MoveStep::Copy { after, revisions };
-            while let Err(status) = self.note(step.clone()).await {
-                if status != OVERTAKEN || !self.is_at_etcd() {
-                    return Err(status);
-                }
+            // Leases come first, because a copy that outlives etcd must know how long its locks last.
+            let leases = leases::times_to_live(etcd, self.new_leases(&revisions)).await?;
+            if leases.iter().any(|(_, ttl)| ttl.is_some()) {
+                self.repeat(MoveStep::Align { leases, compacted: -1 }).await?;
+            }
+            self.repeat(MoveStep::Copy { after, revisions }).await?;
+        }
+    }
+
+    fn new_leases(&self, revisions: &[Vec<Change>]) -> Vec<i64> {
+        let lease_of = |change: &Change| if let Change::Put(_, _, id) = change { Some(*id) } else { None };
+        let used = BTreeSet::from_iter(revisions.iter().flatten().filter_map(lease_of).filter(|id| *id != 0));
+        self.front.cell.read(|state| {
+            used.into_iter().filter(|id| state.keyspace().leases().get(*id).is_none()).collect()
+        })
+    }
+
+    /// Takes a step of the copy, in whichever phase etcd is in charge.
+    async fn repeat(&self, step: MoveStep) -> Result<(), Status> {
+        loop {
+            match self.note(step.clone()).await {
+                Err(status) if status == OVERTAKEN && self.is_at_etcd() => {}
+                result => return result,
             }
         }
     }

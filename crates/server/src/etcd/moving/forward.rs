@@ -3,6 +3,8 @@
 //! etcd's fence refuses the keys of a replica that has missed a switch. It does not cover leases in all versions of etcd, so the answer
 //! to such a call counts only if the cell confirms afterwards that no switch has begun.
 
+use std::time::Duration;
+
 use bramah_cell::internal::Backoff;
 use bramah_etcd::methods::{COMPACT, LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, RANGE, TXN, Typed};
 use bramah_etcd::moving::{Failed, Upstream};
@@ -15,6 +17,7 @@ use bramah_machine::keyspace::{
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::keep_alives::KEEP_ALIVE_LIMIT;
 use super::messages;
 use super::record::PATIENCE;
 use crate::admission::Charge;
@@ -36,11 +39,17 @@ struct Passage {
     deadline: Instant,
     /// etcd may have done it for a lease already.
     is_repeated: bool,
+    /// After this time, a keep-alive is tried at the next member of etcd. It doubles, in case all are slow.
+    keep_alive_limit: Duration,
 }
 
 impl Passage {
     fn new() -> Passage {
-        Passage { deadline: Instant::now() + CALL_LIMIT, is_repeated: false }
+        Passage {
+            deadline: Instant::now() + CALL_LIMIT,
+            is_repeated: false,
+            keep_alive_limit: KEEP_ALIVE_LIMIT,
+        }
     }
 }
 
@@ -79,7 +88,7 @@ impl Etcd {
                 () = sleep(backoff.fail()) => {}
             }
             if Instant::now() >= passage.deadline {
-                self.linked.forget(PATIENCE);
+                self.linked.reread(PATIENCE);
                 return Err(if passage.is_repeated { Status::TIMED_OUT } else { unavailable(why) });
             }
         }
@@ -105,8 +114,14 @@ impl Etcd {
             client = timeout_at(passage.deadline, etcd.outside.client()) => client.unwrap_or(Err(Status::TIMED_OUT)),
             () = self.until_turn_ends(link.turn) => Err(held),
         };
-        let limit = passage.deadline.saturating_duration_since(Instant::now());
+        let mut limit = passage.deadline.saturating_duration_since(Instant::now());
+        if call.0.0 == Method::LeaseKeepAlive {
+            limit = limit.min(passage.keep_alive_limit);
+        }
         let result = etcd.outside.attempt(&client.map_err(Failed::NotDone)?, call, limit).await;
+        if matches!(result, Err(Failed::Unknown(_))) {
+            passage.keep_alive_limit = (2 * passage.keep_alive_limit).min(CALL_LIMIT);
+        }
         if !is_fenced && !matches!(result, Err(Failed::NotDone(_))) {
             let confirmed = self.confirm_turn(link.turn).await;
             passage.is_repeated |=

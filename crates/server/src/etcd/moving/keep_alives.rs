@@ -18,6 +18,9 @@ use super::record::OVERTAKEN;
 use crate::etcd::service::{Etcd, Handler};
 use crate::front::LOOK_EVERY;
 
+/// How long a keep-alive waits for one member of etcd, so that one that hangs costs no lease of a few seconds.
+pub(super) const KEEP_ALIVE_LIMIT: Duration = Duration::from_secs(1);
+
 impl Handler {
     /// Completes only for a keep-alive that was answered during a switch. Refusals are left to the side that takes charge.
     pub(super) async fn pass_switch(&self, operation: &Operation) -> Applied {
@@ -45,7 +48,8 @@ impl Handler {
 impl Etcd {
     async fn renew_at_both_sides(&self, id: i64) -> Result<i64, Status> {
         let turn = self.link().filter(|link| link.phase.is_switching()).ok_or(OVERTAKEN)?.turn;
-        let ttl = self.connections().await?.inside.call(LEASE_KEEP_ALIVE, &pb::LeaseId { id }).await?.ttl;
+        let call = (LEASE_KEEP_ALIVE, &pb::LeaseId { id });
+        let ttl = self.connections().await?.inside.call_within(call, KEEP_ALIVE_LIMIT).await?.ttl;
         if ttl <= 0 {
             return Err(OVERTAKEN);
         }

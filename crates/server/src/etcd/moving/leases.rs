@@ -24,6 +24,15 @@ pub(super) async fn ids(etcd: &Upstream) -> Result<BTreeSet<i64>, Status> {
     Ok(etcd.call(LEASE_LEASES, &pb::Empty {}).await?.leases.into_iter().map(|lease| lease.id).collect())
 }
 
+/// `None` for a lease that has ended.
+pub(super) async fn times_to_live(etcd: &Upstream, ids: Vec<i64>) -> Result<Vec<(i64, Option<i64>)>, Status> {
+    let asked = stream::iter(ids).map(|id| async move {
+        let lease = etcd.call(LEASE_TIME_TO_LIVE, &pb::LeaseTimeToLiveRequest { id, keys: false }).await?;
+        Ok((id, Some(lease.granted_ttl).filter(|ttl| *ttl > 0)))
+    });
+    asked.buffer_unordered(AT_ONCE).try_collect().await
+}
+
 /// Renews leases in etcd, and returns their times to live. Afterwards each has either ended, or has its whole time.
 pub(super) async fn renew(etcd: &Upstream, ids: &[i64]) -> Result<Vec<(i64, i64)>, Status> {
     let (client, mut renewed) = (etcd.client().await?, Vec::new());
@@ -72,12 +81,7 @@ impl Etcd {
         let unknown = Vec::from_iter(
             theirs.iter().copied().filter(|id| ours.get(*id).is_none_or(|it| it.ttl == UNKNOWN_TTL)),
         );
-        let asked = stream::iter(unknown).map(|id| async move {
-            let lease =
-                etcd.call(LEASE_TIME_TO_LIVE, &pb::LeaseTimeToLiveRequest { id, keys: false }).await?;
-            Ok::<_, Status>((id, Some(lease.granted_ttl).filter(|ttl| *ttl > 0)))
-        });
-        let mut leases: Vec<_> = asked.buffer_unordered(AT_ONCE).try_collect().await?;
+        let mut leases = times_to_live(etcd, unknown).await?;
         leases.retain(|(id, ttl)| ours.get(*id).map(|it| it.ttl) != *ttl);
         leases.extend(ours.iter().filter(|(id, _)| !theirs.contains(id)).map(|(id, _)| (id, None)));
         if compacted > store {

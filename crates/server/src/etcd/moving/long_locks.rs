@@ -6,7 +6,7 @@ use bramah_cell::internal::Backoff;
 use bramah_etcd::moving::fence::{self, Reliance};
 use bramah_etcd::{Code, Status};
 use bramah_machine::State;
-use bramah_machine::internal::moving::{MoveStep, UNKNOWN_TTL};
+use bramah_machine::internal::moving::MoveStep;
 use bramah_machine::keyspace::Operation;
 use tokio::time::{Instant, timeout};
 
@@ -45,13 +45,11 @@ impl Etcd {
     /// What a new fence must record, as far as that is known before calls wait.
     pub(super) async fn first_reliance(&self) -> Result<Reliance, Status> {
         let known = self.reliance();
-        Ok(match self.longest_copied_lock(known.lock_ttl as i64).await? {
-            UNKNOWN_TTL => known,
-            longest => Reliance { lock_ttl: longest.unsigned_abs(), ..known },
-        })
+        let longest = self.longest_copied_lock(known.lock_ttl as i64).await?;
+        Ok(Reliance { lock_ttl: longest.unsigned_abs(), ..known })
     }
 
-    /// Records the locks that etcd has granted since. The copy must know the time to live of every lease.
+    /// Records the locks that etcd has granted since.
     pub(super) async fn announce_copied_locks(&self, turn: u64) -> Result<(), Status> {
         let recorded = self.link().ok_or(OVERTAKEN)?.lock_ttl;
         match self.longest_copied_lock(recorded).await? {

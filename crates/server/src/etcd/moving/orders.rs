@@ -1,12 +1,12 @@
 //! Checks what an operator asks for, and begins it. The leader does the rest.
 
 use std::ops::RangeInclusive;
-use std::time::Duration;
 
 use bramah_cell::internal::until_state;
 use bramah_etcd::Status;
 use bramah_etcd::methods::{ALARM, MEMBER_LIST, STATUS, USER_LIST};
-use bramah_etcd::moving::{Order, direct_clients, fence};
+use bramah_etcd::moving::fence::{self, Reliance};
+use bramah_etcd::moving::{Order, direct_clients};
 use bramah_etcd::pb;
 use bramah_machine::State;
 use bramah_machine::internal::LAPSE_VERSION;
@@ -28,6 +28,9 @@ const MAX_ADDRESS_BYTES: usize = 280;
 /// The copy or the standby must get this close before a switch, because calls wait for the rest.
 /// The copy takes many revisions at once, and the standby one.
 const LAG: RangeInclusive<i64> = -20..=1_000;
+
+/// Only a restore keeps etcd's later locks and revisions from being given out again.
+const KEEP_UNFENCED: &str = "the fence of etcd was lifted; run `bramah etcd finish --discard`, or stop etcd and restore a backup of the cell";
 
 const NOT_AN_ADMINISTRATOR: Status = Status::of(
     bramah_etcd::Code::PermissionDenied,
@@ -76,7 +79,8 @@ fn wrong_state(link: &Link) -> Status {
             "the standby has ended, because {}; go back with a snapshot, or run `bramah etcd finish`",
             link.why
         ),
-        Phase::Restored | Phase::Unfenced => {
+        Phase::Unfenced => KEEP_UNFENCED.to_owned(),
+        Phase::Restored => {
             "the keyspace is closed; run `bramah etcd finish`, with --discard if etcd is in charge".to_owned()
         }
         Phase::Following => "etcd is in charge; run `bramah etcd switch` first, or give --discard".to_owned(),
@@ -101,7 +105,7 @@ impl Etcd {
         {
             return Err(refusal(format_args!("etcd must have 1 to {MAX_ADDRESSES} addresses")));
         }
-        self.linked.forget(Duration::ZERO);
+        self.linked.forget();
         let etcd = self.linked.to(&addresses).await?;
         let unusable = |status: Status| match status.code {
             bramah_etcd::Code::Unimplemented => {
@@ -197,10 +201,34 @@ impl Etcd {
             .unwrap_or_else(|_| Err(refusal("the other side is too far behind; try again with fewer writes")))
     }
 
-    /// `None` if etcd does not answer.
-    async fn sees_fence(&self) -> Option<bool> {
-        let seen = timeout(CALL_LIMIT, async { fence::reliance(&self.connections().await?.inside).await });
-        Some(seen.await.ok()?.ok()?.is_some())
+    /// What the fence has recorded, if there is one. The outer `None` says that etcd does not answer.
+    async fn look_at_fence(&self) -> Option<Option<Reliance>> {
+        timeout(CALL_LIMIT, async { fence::reliance(&self.connections().await?.inside).await })
+            .await
+            .ok()?
+            .ok()
+    }
+
+    /// Leaves the keyspace to the cell.
+    async fn end_move(&self, link: &Link) -> Result<(), Status> {
+        match self.look_at_fence().await {
+            Some(None) if link.phase == Phase::Restored => {
+                return Err(refusal(
+                    "etcd runs without a fence, so both sides would accept writes; stop it first",
+                ));
+            }
+            Some(None) => return Err(refusal(KEEP_UNFENCED)),
+            Some(Some(recorded)) => {
+                // A restored cell may not know its later locks.
+                if let Ok(ttl) = i64::try_from(recorded.lock_ttl) {
+                    self.take_step(link.turn, MoveStep::SetLockTtl(ttl)).await?;
+                }
+                let finished = Reliance { lock_ttl: Reliance::UNBOUNDED, ..Reliance::default() };
+                fence::confirm(&self.connections().await?.inside, &finished).await?;
+            }
+            None => {}
+        }
+        self.take_step(link.turn, MoveStep::End).await
     }
 
     async fn finish(&self, link: Option<&Link>, discard: bool) -> Result<(), Status> {
@@ -213,20 +241,15 @@ impl Etcd {
         };
         match (link.phase, discard) {
             (Phase::Discarded, true) => Ok(()),
-            (Phase::Restored, true) if self.sees_fence().await == Some(true) => Err(refusal(
+            (Phase::Restored, true) if self.look_at_fence().await.flatten().is_some() => Err(refusal(
                 "etcd is fenced, so this cell may have the only current data; leave out --discard, or run `bramah etcd unfence` first",
             )),
             (Phase::Copying | Phase::Following | Phase::Restored | Phase::Unfenced, true) => {
                 self.enter(link.turn, Phase::Discarded, "").await
             }
             (Phase::Discarded, false) => self.take_step(link.turn, MoveStep::End).await,
-            (Phase::Leading | Phase::Alone | Phase::Restored | Phase::Unfenced | Phase::Returning, false) => {
-                if self.sees_fence().await == Some(false) {
-                    return Err(refusal(
-                        "etcd runs without a fence, so both sides would accept writes; stop it first",
-                    ));
-                }
-                self.take_step(link.turn, MoveStep::End).await
+            (Phase::Leading | Phase::Alone | Phase::Restored | Phase::Returning, false) => {
+                self.end_move(link).await
             }
             _ => Err(wrong_state(link)),
         }

@@ -51,7 +51,7 @@ impl Etcd {
         loop {
             match duty(Arc::clone(&worked)).await.filter(|_| worked.lock().elapsed() >= PATIENCE) {
                 Some(status) => {
-                    self.linked.forget(PATIENCE);
+                    self.linked.reread(PATIENCE);
                     let _ = self.report(None, format!("{trouble}: {}", explained(&status))).await;
                 }
                 None => backoff.reset(),
@@ -79,7 +79,7 @@ impl Etcd {
     /// The same, with the password of the fence, which an operator may have added since the files were read.
     pub(super) async fn fencing_connections(&self) -> Result<Arc<Connections>, Status> {
         if self.connections().await?.fence_password().is_err() {
-            self.linked.forget(Duration::ZERO);
+            self.linked.reread(Duration::ZERO);
         }
         self.connections().await
     }

@@ -92,15 +92,22 @@ impl Etcd {
             while standby.revision < last && (link.phase == Phase::Draining || Instant::now() < tidy_at) {
                 self.replay_next(&mut standby, &keyspace).await?;
             }
+            let gets_on = standby.revision > revision || standby.revision == newest;
             if link.phase == Phase::Draining && standby.revision == newest {
                 self.hand_back(&mut standby, &link, &keyspace).await?;
             } else if link.phase == Phase::Leading && Instant::now() >= tidy_at {
                 standby.tidy(&keyspace).await?;
-                self.report(Some(standby.revision), String::new()).await?;
+                self.report(
+                    Some(standby.revision),
+                    if gets_on { String::new() } else { link.trouble.clone() },
+                )
+                .await?;
                 tidy_at = Instant::now() + LEASE_PAUSE;
             }
             drop(keyspace);
-            *worked.lock() = Instant::now();
+            if gets_on {
+                *worked.lock() = Instant::now();
+            }
             let (reached, turn) = (standby.revision, Some(link.turn));
             let news = until_state(&self.front.cell, move |state| {
                 state.keyspace().store().revision() > reached || state.etcd_link().map(|it| it.turn) != turn

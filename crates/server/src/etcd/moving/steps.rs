@@ -68,7 +68,7 @@ impl Etcd {
             };
             tokio::select! {
                 biased;
-                () = until_state(&self.front.cell, |state| state.etcd_link().is_none()) => self.linked.forget(Duration::ZERO),
+                () = until_state(&self.front.cell, |state| state.etcd_link().is_none()) => self.linked.forget(),
                 _ = duties => {}
             }
         }
@@ -176,7 +176,7 @@ impl Etcd {
     }
 
     async fn has_fence(&self) -> Result<bool, Status> {
-        self.linked.forget(CALL_LIMIT);
+        self.linked.reread(CALL_LIMIT);
         let etcd = self.connections().await?;
         self.revision_of_etcd(&etcd).await?;
         fence::confirm(&etcd.inside, &self.reliance()).await
