@@ -3,12 +3,12 @@
 //! Every replica passes its clients' calls on while etcd is in charge (`forward`), and serves watches from its copy, so these do not
 //! notice a switch. The leader keeps that copy (`copy`), or keeps etcd current (`standby`), and takes the `steps` of a switch.
 
-mod long_locks;
 mod messages;
 mod record;
+mod long_locks;
+mod keep_alives;
 mod comparison;
 mod forward;
-mod keep_alives;
 mod leases;
 mod copy;
 mod standby;
