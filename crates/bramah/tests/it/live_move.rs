@@ -475,7 +475,7 @@ fn a_standby_that_is_full_is_reported() {
 #[test]
 fn a_keep_alive_leaves_a_member_of_etcd_that_hangs() {
     let (etcd, cell) = (ProcessCell::start(3), ProcessCell::start(1));
-    await_keyspace(&cell);
+    [&etcd, &cell].into_iter().for_each(await_keyspace);
     let follower = etcd.wait_for_leader() % 3;
     let addresses = etcd.layout.addresses();
     cell.json(&["etcd", "follow", "--from", addresses.split(',').nth(follower).unwrap()]);
