@@ -27,7 +27,7 @@ const CONNECTION_WINDOW: u32 = 1 << 30;
 pub struct Client {
     calls: SendRequest<Bytes>,
     authority: Authority,
-    token: Option<HeaderValue>,
+    pub(crate) token: Option<HeaderValue>,
     /// etcd counts requests by this label.
     pub(crate) label: Option<&'static str>,
     connection: Arc<AbortOnDropHandle<()>>,

@@ -66,6 +66,9 @@ pub enum EtcdCommand {
         /// Empty the keyspace for another try, while etcd is in charge
         #[arg(long)]
         discard: bool,
+        /// Go on although etcd does not answer, or although this drops the newer data
+        #[arg(long)]
+        force: bool,
         /// The etcd user to authenticate as.
         #[command(flatten)]
         user: EtcdUser,

@@ -106,6 +106,11 @@ fn save_backup(cell: &ProcessCell) {
 }
 
 fn continue_from_backup(cell: &mut ProcessCell) {
+    restore_backup(cell);
+    cell.json(&["etcd", "finish", "--force"]);
+}
+
+fn restore_backup(cell: &mut ProcessCell) {
     let backup = cell.folder.path().join("backup");
     cell.replicas.remove(0).kill();
     let mut server = cell.layout.server(1, &cell.folder.path().join("restored"));
@@ -118,7 +123,6 @@ fn continue_from_backup(cell: &mut ProcessCell) {
     ));
     cell.wait_for_leader();
     assert_eq!(move_of(cell)["state"], "restored");
-    cell.json(&["etcd", "finish"]);
 }
 
 /// Puts a key until it is told to stop, and checks that one watch sees each of these revisions.
@@ -261,7 +265,8 @@ fn a_longer_lock_is_recorded_in_the_fence_before_it_is_granted() {
     put(&cell, "no lock", 9).unwrap();
     let refusal = put(&cell, "lock/9", 9).unwrap_err().message;
     assert!(refusal.contains("400 s") && refusal.contains("bramah etcd finish"), "{refusal}");
-    cell.json(&["etcd", "finish"]);
+    assert_fails(&cell.run(&["etcd", "finish"]), 1, &["etcd cannot be asked", "--force"]);
+    cell.json(&["etcd", "finish", "--force"]);
     put(&cell, "lock/9", 9).unwrap();
 }
 
@@ -308,7 +313,7 @@ fn a_cell_that_restarts_while_it_is_in_charge_waits_for_etcd_or_for_the_operator
         .push(Replica::spawn(server.arg("--mirror-credentials").arg(cell.folder.path().join("credentials"))));
     cell.wait_for_leader();
     assert_eq!(look_until(|| move_of(&cell), |it| it["state"] != "leading")["state"], "returning");
-    cell.json(&["etcd", "finish"]);
+    cell.json(&["etcd", "finish", "--force"]);
     assert_eq!(put(&cell, "goes on", 0), Ok(4));
     grant(&cell, 7, 10);
     assert!(put(&cell, "lock/7", 7).unwrap_err().message.contains("lock-delay"), "etcd may have granted it");
@@ -379,7 +384,6 @@ fn callers_that_give_up_do_not_multiply_the_sign_ins() {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let first = upstream();
         assert!((0..3).all(|_| first.client().now_or_never().is_none()));
-        first.client().await.unwrap();
         upstream().succeeding(&first).client().await.unwrap();
     });
     assert_eq!(count.load(Relaxed), 1);
@@ -388,6 +392,8 @@ fn callers_that_give_up_do_not_multiply_the_sign_ins() {
 #[test]
 fn a_copy_of_an_etcd_that_has_lost_its_past_grants_no_lock() {
     let (mut etcd, cell) = following();
+    put(&cell, "only in the copy", 0).unwrap();
+    assert_eq!(look_until(|| cell.json(&["etcd", "status"])["revision"].take(), |it| *it == 3), 3);
     etcd.replicas.remove(0).kill();
     etcd.replicas.push(Replica::spawn(&mut etcd.layout.server(1, &etcd.folder.path().join("empty"))));
     etcd.wait_for_leader();
@@ -395,6 +401,7 @@ fn a_copy_of_an_etcd_that_has_lost_its_past_grants_no_lock() {
     grant(&etcd, 7, 600);
     put(&etcd, "lock/7", 7).unwrap();
     assert_eq!(look_until(|| move_of(&cell), |it| it["differs"] == true)["differs"], true);
+    assert_fails(&cell.run(&["etcd", "finish", "--discard"]), 1, &["only the cell has", "--force"]);
     let refusal = call(&cell, methods::LOCK, pb::LockRequest { name: "lock".into(), lease: 0 }).unwrap_err();
     assert!(refusal.message.contains("differs from etcd"), "{refusal}");
 }
@@ -459,6 +466,34 @@ fn a_restored_cell_learns_its_later_locks_from_the_fence_and_a_finished_move_rec
     let run = |flags| unfence(&etcd, &cell, flags).output().unwrap();
     assert_fails(&run(&["--cell-has-stopped"]), 1, &["the move was finished", "--lock-delay"]);
     assert!(run(&["--cell-has-stopped", "--lock-delay", "0s"]).status.success());
+}
+
+#[test]
+fn a_restored_cell_does_not_drop_the_later_writes_of_its_standby_unasked() {
+    let (etcd, mut cell) = following();
+    cell.json(&["etcd", "switch", "--force"]);
+    save_backup(&cell);
+    put(&cell, "later", 0).unwrap();
+    assert_eq!(look_until(|| etcd.json(&["etcd", "status"])["revision"].take(), |it| *it == 3), 3);
+    restore_backup(&mut cell);
+    assert_fails(&cell.run(&["etcd", "finish"]), 1, &["revision 3, and the backup at 2", "unfence"]);
+    assert!(unfence(&etcd, &cell, &["--force", "--lock-delay", "0s"]).output().unwrap().status.success());
+    cell.json(&["etcd", "finish", "--discard"]);
+}
+
+#[test]
+fn the_cell_learns_the_new_address_of_a_member_of_etcd() {
+    let (etcd, cell) = following();
+    let (peers, clients) = etcd
+        .layout
+        .members()
+        .split_once('/')
+        .map(|(a, b)| (a.to_owned(), b.replace("127.0.0.1", "localhost")))
+        .unwrap();
+    etcd.json(&["member", "set-address", &format!("{peers}/{clients}")]);
+    let expected = serde_json::json!([clients]);
+    assert_eq!(look_until(|| move_of(&cell)["addresses"].take(), |it| *it == expected), expected);
+    put(&cell, "goes on", 0).unwrap();
 }
 
 #[test]

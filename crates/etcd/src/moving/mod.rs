@@ -12,8 +12,10 @@ mod order;
 mod upstream;
 pub mod fence;
 mod direct_clients;
+mod members;
 
 pub use bramah_machine::internal::moving::Phase;
 pub use direct_clients::{direct_clients, is_used_by_cell};
+pub use members::{address_of, advertised};
 pub use order::Order;
 pub use upstream::{Failed, Login, Upstream, is_denial};

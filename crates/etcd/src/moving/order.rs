@@ -14,7 +14,7 @@ pub enum Order {
     Follow { addresses: Vec<String> },
     Switch { force: bool, no_root_certificate: bool },
     SwitchBack,
-    Finish { discard: bool },
+    Finish { discard: bool, force: bool },
 }
 
 impl Order {

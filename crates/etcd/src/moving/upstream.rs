@@ -102,7 +102,7 @@ impl Upstream {
         Upstream { transport, addresses, logins, current: Arc::default() }
     }
 
-    /// Goes on with the member, the connection and the token of an earlier one for the same addresses.
+    /// Goes on with the member, the connection and the sign-in of an earlier one for the same addresses.
     #[must_use]
     pub fn succeeding(self, earlier: &Upstream) -> Upstream {
         Upstream { current: Arc::clone(&earlier.current), ..self }
@@ -230,7 +230,26 @@ impl Upstream {
             let response = responses.next().await?.ok_or(SILENT)?;
             responses.next().await.map(|_| response)
         };
-        timeout(limit, response).await.unwrap_or(Err(SILENT)).map_err(|status| self.failed(client, status))
+        let Ok(answer) = timeout(limit, response).await else {
+            let failed = self.failed(client, SILENT);
+            if limit >= ANSWER_LIMIT {
+                self.doubt_token(client);
+            }
+            return Err(failed);
+        };
+        answer.map_err(|status| self.failed(client, status))
+    }
+
+    /// An etcd that was restored does not refuse a token from its future, but leaves the call unanswered.
+    fn doubt_token(&self, client: &Client) {
+        if let Ok(mut current) = self.current.try_lock()
+            && current
+                .token
+                .take_if(|it| client.token.as_ref().is_some_and(|used| used == it.as_str()))
+                .is_some()
+        {
+            current.client = None;
+        }
     }
 
     /// Makes a call, and repeats it while it was certainly not done.

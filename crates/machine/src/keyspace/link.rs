@@ -18,7 +18,7 @@ pub struct Link {
     pub auth_revision: u64,
     /// Why the cell itself has entered this phase, or empty.
     pub why: String,
-    /// The last revision that the leader has seen in etcd.
+    /// The last revision that the leader has seen in etcd. After a restore, the last one of the backup.
     pub reached: i64,
     /// Why the leader makes no progress, or empty.
     pub trouble: String,
@@ -28,9 +28,23 @@ pub struct Link {
     pub difference: String,
     /// The longest time to live of a lock that the present fence has recorded, or 0.
     pub lock_ttl: i64,
+    /// The addresses that the members advertised when the leader last asked. The operator may have given another for one of them.
+    pub advertised: Vec<String>,
 }
 
 impl Link {
+    /// Drops the addresses of members that have left, and adds those of new ones.
+    pub(crate) fn follow_members(&mut self, advertised: Vec<String>) {
+        let stays = |it: &&String| advertised.contains(it) || !self.advertised.contains(it);
+        let is_new = |it: &&String| !self.advertised.contains(it) && !self.addresses.contains(it);
+        let addresses = Vec::from_iter(
+            self.addresses.iter().filter(stays).chain(advertised.iter().filter(is_new)).cloned(),
+        );
+        if !addresses.is_empty() {
+            (self.addresses, self.advertised) = (addresses, advertised);
+        }
+    }
+
     /// Whether the keyspace is known not to show what clients have written.
     pub fn is_stale(&self) -> bool {
         self.phase.is_closed()

@@ -31,7 +31,7 @@ pub struct Move {
 #[allow(clippy::exhaustive_enums, missing_docs, reason = "part of the stored format")]
 pub enum MoveStep {
     /// Closes an unused keyspace for the import from this etcd.
-    Begin { addresses: Vec<String>, cluster: u64 },
+    Begin { addresses: Vec<String>, advertised: Vec<String>, cluster: u64 },
     /// Enters a phase, if the keyspace is at the `revision`.
     Enter { phase: Phase, revision: Option<i64>, why: String },
     /// Repeats the revisions of etcd that follow `after`.
@@ -50,6 +50,8 @@ pub enum MoveStep {
     Renew { id: i64, ttl: i64 },
     /// Notes that the fence has recorded this time to live of a lock.
     SetLockTtl(i64),
+    /// Records the addresses that the members of etcd advertise now.
+    SetMembers(Vec<String>),
 }
 
 impl Move {
@@ -63,8 +65,8 @@ impl Move {
 
     pub(crate) fn apply(self, state: &mut State, effects: &mut Effects) -> Result<(), Refusal> {
         let Move { turn, step } = self;
-        if let MoveStep::Begin { addresses, cluster } = step {
-            return state.begin_move(addresses, cluster, turn);
+        if let MoveStep::Begin { addresses, advertised, cluster } = step {
+            return state.begin_move(addresses, advertised, cluster, turn);
         }
         let overtaken = || Refusal::invalid("the move has gone on meanwhile; see `bramah etcd status`");
         let mut link =
@@ -97,6 +99,7 @@ impl Move {
             MoveStep::Compared { revision, difference } if difference.is_empty() => link.compared = revision,
             MoveStep::Compared { difference, .. } => link.difference = difference,
             MoveStep::SetAuthRevision(revision) => link.auth_revision = revision,
+            MoveStep::SetMembers(advertised) => link.follow_members(advertised),
             MoveStep::SetLockTtl(ttl) => {
                 link.lock_ttl = link.lock_ttl.max(ttl);
                 match link.phase {
@@ -156,7 +159,13 @@ impl State {
         self.keyspace.longer_lock_ttl(operation, link.lock_ttl)
     }
 
-    fn begin_move(&mut self, addresses: Vec<String>, cluster: u64, turn: u64) -> Result<(), Refusal> {
+    fn begin_move(
+        &mut self,
+        addresses: Vec<String>,
+        advertised: Vec<String>,
+        cluster: u64,
+        turn: u64,
+    ) -> Result<(), Refusal> {
         let is_new = [1, self.tree.first_generation as i64].contains(&self.keyspace.store().revision());
         let refusal = match self.move_phase() {
             _ if self.keyspace.is_importing() => "an import is under way; an interrupted one ends after 30 s",
@@ -184,6 +193,7 @@ impl State {
                     compared: 0,
                     difference,
                     lock_ttl: 0,
+                    advertised,
                 };
                 self.set_etcd_link(Some(link));
                 return Ok(());
@@ -234,8 +244,11 @@ impl State {
 
     /// After the restored moment, either side may have taken over.
     pub(crate) fn doubt_etcd_link(&mut self) {
-        if let Some(link) = self.etcd_link().filter(|link| link.phase != Phase::Discarded) {
-            self.set_etcd_link(Some(entered(Link::clone(link), Phase::Restored)));
+        if let Some(link) =
+            self.etcd_link().filter(|link| ![Phase::Discarded, Phase::Restored].contains(&link.phase))
+        {
+            let reached = self.keyspace.store().revision();
+            self.set_etcd_link(Some(Link { reached, ..entered(Link::clone(link), Phase::Restored) }));
         }
     }
 

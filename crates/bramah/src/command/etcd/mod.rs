@@ -30,8 +30,8 @@ pub async fn run(shared: &Shared, command: EtcdCommand) -> Result<(), Failure> {
         EtcdCommand::Switch { force, no_root_certificate, user, .. } => {
             moving::order(shared, &user, Order::Switch { force, no_root_certificate }).await
         }
-        EtcdCommand::Finish { discard, user } => {
-            moving::order(shared, &user, Order::Finish { discard }).await
+        EtcdCommand::Finish { discard, force, user } => {
+            moving::order(shared, &user, Order::Finish { discard, force }).await
         }
         EtcdCommand::Unfence(args) => unfence::run(shared, &args).await,
     }

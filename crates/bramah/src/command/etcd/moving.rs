@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bramah_etcd::methods::{IMPORT, MEMBER_LIST};
-use bramah_etcd::moving::Order;
+use bramah_etcd::moving::{Order, address_of};
 use bramah_etcd::pb;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -63,12 +63,9 @@ pub(super) async fn members(
         .await
         .map_err(|status| source::refused(etcd, &status))?;
     let (given, has_tls) = (list.header.unwrap_or_default().member_id, source::has_tls(args, url));
-    let scheme = if has_tls { "https://" } else { "http://" };
-    let others = list.members.iter().filter(|member| member.id != given && !member.is_learner);
-    let others =
-        others.filter_map(|member| member.client_ur_ls.iter().find_map(|url| url.strip_prefix(scheme)));
-    let all = [url.address.as_str()].into_iter().chain(others).map(|address| address.trim_end_matches('/'));
-    Ok(all.map(|address| if has_tls { format!("{scheme}{address}") } else { address.to_owned() }).collect())
+    let first = format!("{}{}", if has_tls { "https://" } else { "" }, url.address.trim_end_matches('/'));
+    let others = list.members.iter().filter(|it| it.id != given).filter_map(|it| address_of(it, has_tls));
+    Ok([first].into_iter().chain(others).collect())
 }
 
 async fn send(shared: &Shared, user: &EtcdUser, order: &Order) -> Result<(), Failure> {
@@ -96,10 +93,10 @@ pub(super) async fn order(shared: &Shared, user: &EtcdUser, order: Order) -> Res
     send(shared, user, &order).await?;
     let printer = Printer { json: shared.is_json() };
     let (wanted, done) = match order {
-        Order::Finish { discard: false } => {
+        Order::Finish { discard: false, .. } => {
             return printer.answer("the cell is not linked with etcd any more", json!({ "state": null }));
         }
-        Order::Finish { discard: true } => (
+        Order::Finish { discard: true, .. } => (
             "discarded",
             "the keyspace is empty, and closed until `bramah etcd follow` or `bramah etcd finish`",
         ),

@@ -36,7 +36,14 @@ fn enter(state: &mut State, phase: Phase) -> bool {
 }
 
 fn begin(state: &mut State) -> bool {
-    take(state, MoveStep::Begin { addresses: vec!["e:1".into()], cluster: 1 })
+    take(
+        state,
+        MoveStep::Begin {
+            addresses: vec!["e:1".into(), "b:1".into()],
+            advertised: vec!["a:1".into(), "b:1".into()],
+            cluster: 1,
+        },
+    )
 }
 
 fn following() -> State {
@@ -194,4 +201,13 @@ fn a_keep_alive_during_a_switch_back_holds_if_the_cell_stays_in_charge() {
     state.time_ms += 8_000;
     call(&mut state, Operation::Upkeep { ends_leases: true, compacts_to: None }).unwrap();
     call(&mut state, Operation::Renew(5)).unwrap();
+}
+
+#[test]
+fn the_addresses_of_etcd_follow_its_members() {
+    let mut state = following();
+    for (advertised, expected) in [("a:1 b:1 c:1", "e:1 b:1 c:1"), ("a:1 c:1", "e:1 c:1")] {
+        assert!(take(&mut state, MoveStep::SetMembers(advertised.split(' ').map(str::to_owned).collect())));
+        assert_eq!(reloaded(&state).etcd_link().unwrap().addresses.join(" "), expected);
+    }
 }

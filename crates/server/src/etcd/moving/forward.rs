@@ -246,6 +246,7 @@ impl Handler {
             renewed = self.pass_switch(&operation) => Ok(renewed),
         };
         let reply = match (&operation, &result) {
+            (_, Err(status)) if *status == Error::Importing.into() => return Err(MOVING),
             _ if !passage.is_repeated => return result,
             (&Operation::Grant { id, ttl }, Err(status)) if *status == Error::LeaseExists.into() => {
                 if self.etcd.has_shorter_lease(id, ttl) {

@@ -19,7 +19,7 @@ fn unrecorded(ttl: i64, why: &Status) -> Status {
     let why = explained(why);
     Status::new(
         Code::Unavailable,
-        format_args!("etcdserver: {need}: {why}; if etcd is gone, run `bramah etcd finish`"),
+        format_args!("etcdserver: {need}: {why}; if etcd is gone, run `bramah etcd finish --force`"),
     )
 }
 

@@ -5,6 +5,7 @@
 
 mod messages;
 mod record;
+mod members;
 mod long_locks;
 mod keep_alives;
 mod comparison;
@@ -13,6 +14,7 @@ mod leases;
 mod copy;
 mod standby;
 mod steps;
+mod finish;
 mod orders;
 
 pub(crate) use steps::carry_out_move;

@@ -4,9 +4,8 @@ use std::ops::RangeInclusive;
 
 use bramah_cell::internal::until_state;
 use bramah_etcd::Status;
-use bramah_etcd::methods::{ALARM, MEMBER_LIST, STATUS, USER_LIST};
-use bramah_etcd::moving::fence::{self, Reliance};
-use bramah_etcd::moving::{Order, direct_clients};
+use bramah_etcd::methods::{ALARM, MEMBER_LIST, USER_LIST};
+use bramah_etcd::moving::{Order, advertised, direct_clients, fence};
 use bramah_etcd::pb;
 use bramah_machine::State;
 use bramah_machine::internal::LAPSE_VERSION;
@@ -14,6 +13,8 @@ use bramah_machine::internal::moving::{Link, MoveStep, Phase};
 use bramah_machine::keyspace::ROOT;
 use tokio::time::timeout;
 
+use super::finish::wrong_state;
+use super::members::check_addresses;
 use super::record::{OVERTAKEN, refusal};
 use crate::etcd::audit::report_order;
 use crate::etcd::linked::Connections;
@@ -21,16 +22,9 @@ use crate::etcd::service::{Etcd, Handler};
 use crate::etcd::writer::CALL_LIMIT;
 use crate::front::LOOK_EVERY;
 
-/// More members than any etcd has, and a host name with a scheme and a port.
-const MAX_ADDRESSES: usize = 32;
-const MAX_ADDRESS_BYTES: usize = 280;
-
 /// The copy or the standby must get this close before a switch, because calls wait for the rest.
 /// The copy takes many revisions at once, and the standby one.
 const LAG: RangeInclusive<i64> = -20..=1_000;
-
-/// Only a restore keeps etcd's later locks and revisions from being given out again.
-const KEEP_UNFENCED: &str = "the fence of etcd was lifted; run `bramah etcd finish --discard`, or stop etcd and restore a backup of the cell";
 
 const NOT_AN_ADMINISTRATOR: Status = Status::of(
     bramah_etcd::Code::PermissionDenied,
@@ -60,36 +54,14 @@ impl Handler {
                 etcd.switch(&*link()?, force, no_root_certificate).await.map(|()| "etcd_switch")
             }
             Order::SwitchBack => etcd.switch_back(&*link()?).await.map(|()| "etcd_switch_back"),
-            Order::Finish { discard } => {
-                etcd.finish(etcd.link().as_deref(), discard).await.map(|()| "etcd_finish")
+            Order::Finish { discard, force } => {
+                etcd.finish(etcd.link().as_deref(), discard, force).await.map(|()| "etcd_finish")
             }
         };
         report_order(&etcd.front.observer, &self.caller, operation?);
         etcd.barrier().await?;
         Ok(pb::Done { header: Some(etcd.current_header()) })
     }
-}
-
-fn wrong_state(link: &Link) -> Status {
-    refusal(match link.phase {
-        Phase::Copying | Phase::Discarded => {
-            "the cell has no copy of etcd; run `bramah etcd follow`".to_owned()
-        }
-        Phase::Alone => format!(
-            "the standby has ended, because {}; go back with a snapshot, or run `bramah etcd finish`",
-            link.why
-        ),
-        Phase::Unfenced => KEEP_UNFENCED.to_owned(),
-        Phase::Restored => {
-            "the keyspace is closed; run `bramah etcd finish`, with --discard if etcd is in charge".to_owned()
-        }
-        Phase::Following => "etcd is in charge; run `bramah etcd switch` first, or give --discard".to_owned(),
-        Phase::Leading => "the cell is in charge; run `bramah etcd switch --back` first".to_owned(),
-        Phase::Returning => {
-            "the cell has restarted, and has not reached etcd yet; see `bramah etcd status`".to_owned()
-        }
-        _ => "a switch is under way; see `bramah etcd status`".to_owned(),
-    })
 }
 
 /// Other clients may use other URLs than the cell.
@@ -100,11 +72,7 @@ async fn may_accept_certificates(etcd: &Connections) -> Result<bool, Status> {
 
 impl Etcd {
     async fn begin_move(&self, addresses: Vec<String>) -> Result<(), Status> {
-        if !(1..=MAX_ADDRESSES).contains(&addresses.len())
-            || addresses.iter().any(|it| it.len() > MAX_ADDRESS_BYTES)
-        {
-            return Err(refusal(format_args!("etcd must have 1 to {MAX_ADDRESSES} addresses")));
-        }
+        check_addresses(&addresses)?;
         self.linked.forget();
         let etcd = self.linked.to(&addresses).await?;
         let unusable = |status: Status| match status.code {
@@ -116,9 +84,11 @@ impl Etcd {
             )),
         };
         let users = etcd.outside.call(USER_LIST, &pb::Empty {}).await.map_err(unusable)?.users;
-        let status = etcd.outside.call(STATUS, &pb::Empty {}).await?;
-        let (cluster, has) =
-            (status.header.unwrap_or_default().cluster_id, |name| users.iter().any(|user| user == name));
+        let (cluster, advertised) = advertised(&etcd.outside, etcd.has_tls).await?;
+        if !advertised.is_empty() {
+            check_addresses(&advertised)?;
+        }
+        let has = |name| users.iter().any(|user| user == name);
         let obstacle = if self
             .reliance()
             .replicas
@@ -133,7 +103,7 @@ impl Etcd {
         } else if has(ROOT) && etcd.root_password().is_none() && etcd.outside.is_oldest_version().await? {
             "etcd 3.4 can get the password of root back only in plain text; let the replicas sign in as root"
         } else {
-            return self.take_step(rand::random(), MoveStep::Begin { addresses, cluster }).await;
+            return self.take_step(rand::random(), MoveStep::Begin { addresses, advertised, cluster }).await;
         };
         Err(refusal(obstacle))
     }
@@ -144,6 +114,9 @@ impl Etcd {
             Phase::Preparing | Phase::Switching | Phase::Leading | Phase::Returning => return Ok(()),
             _ => return Err(wrong_state(link)),
         }
+        // A new member may have direct clients.
+        self.update_members().await?;
+        self.barrier().await?;
         let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
         etcd.fence_password()?;
         if !fence::has_auth(&etcd.outside, &auth, link.auth_revision).await? {
@@ -199,59 +172,5 @@ impl Etcd {
         timeout(CALL_LIMIT, close)
             .await
             .unwrap_or_else(|_| Err(refusal("the other side is too far behind; try again with fewer writes")))
-    }
-
-    /// What the fence has recorded, if there is one. The outer `None` says that etcd does not answer.
-    async fn look_at_fence(&self) -> Option<Option<Reliance>> {
-        timeout(CALL_LIMIT, async { fence::reliance(&self.connections().await?.inside).await })
-            .await
-            .ok()?
-            .ok()
-    }
-
-    /// Leaves the keyspace to the cell.
-    async fn end_move(&self, link: &Link) -> Result<(), Status> {
-        match self.look_at_fence().await {
-            Some(None) if link.phase == Phase::Restored => {
-                return Err(refusal(
-                    "etcd runs without a fence, so both sides would accept writes; stop it first",
-                ));
-            }
-            Some(None) => return Err(refusal(KEEP_UNFENCED)),
-            Some(Some(recorded)) => {
-                // A restored cell may not know its later locks.
-                if let Ok(ttl) = i64::try_from(recorded.lock_ttl) {
-                    self.take_step(link.turn, MoveStep::SetLockTtl(ttl)).await?;
-                }
-                let finished = Reliance { lock_ttl: Reliance::UNBOUNDED, ..Reliance::default() };
-                fence::confirm(&self.connections().await?.inside, &finished).await?;
-            }
-            None => {}
-        }
-        self.take_step(link.turn, MoveStep::End).await
-    }
-
-    async fn finish(&self, link: Option<&Link>, discard: bool) -> Result<(), Status> {
-        let Some(link) = link else {
-            return if discard {
-                Err(refusal("the cell is not linked with an etcd, so nothing was discarded"))
-            } else {
-                Ok(())
-            };
-        };
-        match (link.phase, discard) {
-            (Phase::Discarded, true) => Ok(()),
-            (Phase::Restored, true) if self.look_at_fence().await.flatten().is_some() => Err(refusal(
-                "etcd is fenced, so this cell may have the only current data; leave out --discard, or run `bramah etcd unfence` first",
-            )),
-            (Phase::Copying | Phase::Following | Phase::Restored | Phase::Unfenced, true) => {
-                self.enter(link.turn, Phase::Discarded, "").await
-            }
-            (Phase::Discarded, false) => self.take_step(link.turn, MoveStep::End).await,
-            (Phase::Leading | Phase::Alone | Phase::Restored | Phase::Returning, false) => {
-                self.end_move(link).await
-            }
-            _ => Err(wrong_state(link)),
-        }
     }
 }

@@ -63,6 +63,7 @@ impl Etcd {
                         sleep(PATIENCE).await;
                         self.compare_regularly().await;
                     }),
+                    self.during(|it| !it.is_closed(), || self.follow_members()),
                     self.take_steps(),
                 )
             };
