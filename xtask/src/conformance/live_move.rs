@@ -92,8 +92,11 @@ fn move_there_and_back(setting: &Setting, pair: &mut Pair<'_>, name: &str, tally
     let waiter = control.start("waiter", "lock held --ttl 15")?;
     let history = History::start(setting, &control, "")?;
     tally.step("a direct client keeps the switch from beginning", || {
-        let forgotten = direct.start("forgotten", "watch history/ --prefix")?;
-        forgotten.prints("PUT")?;
+        // A member of etcd sometimes refuses a token that another has just issued.
+        let _forgotten = within(60, || {
+            let watch = direct.start("forgotten", "watch history/ --prefix")?;
+            watch.prints("PUT").map(|()| watch)
+        })?;
         contains(&refusal(pair.order("switch"))?, "watch streams: 1")
     })?;
     let mut switch = "switch";
