@@ -40,7 +40,24 @@ impl Handler {
         tokio::select! {
             biased;
             applied = renewal => applied,
-            never = self.etcd.stay_in_charge_for(id) => match never {},
+            never = self.stay_in_charge_for(id) => match never {},
+        }
+    }
+
+    /// Gives a switch back up before it endangers a lease. Clients renew after a third of its time, so this leaves them another.
+    async fn stay_in_charge_for(&self, id: i64) -> Infallible {
+        let draining = |state: &State| {
+            let link = state.etcd_link().filter(|link| link.phase == Phase::Draining)?;
+            Some((link.turn, state.keyspace().leases().get(id)?.ttl))
+        };
+        loop {
+            until_state(self.cell(), |state| draining(state).is_some()).await;
+            if let Some((turn, ttl)) = self.cell().read(draining) {
+                sleep(Duration::from_secs(ttl.unsigned_abs()) / 3).await;
+                if self.permit(|access| Operation::Renew(id).permit(&access)).await.is_ok() {
+                    let _ = self.etcd.enter(turn, Phase::Leading, "etcd did not renew a lease in time").await;
+                }
+            }
         }
     }
 }
@@ -55,20 +72,5 @@ impl Etcd {
         }
         // A barrier could pass an entry that ends the switch, and whose time is earlier than this keep-alive.
         self.take_step(turn, MoveStep::Renew { id, ttl }).await.map(|()| ttl)
-    }
-
-    /// Gives a switch back up before it endangers a lease. Clients renew after a third of its time, so this leaves them another.
-    async fn stay_in_charge_for(&self, id: i64) -> Infallible {
-        let draining = |state: &State| {
-            let link = state.etcd_link().filter(|link| link.phase == Phase::Draining)?;
-            Some((link.turn, state.keyspace().leases().get(id)?.ttl))
-        };
-        loop {
-            until_state(&self.front.cell, |state| draining(state).is_some()).await;
-            if let Some((turn, ttl)) = self.front.cell.read(draining) {
-                sleep(Duration::from_secs(ttl.unsigned_abs()) / 3).await;
-                let _ = self.enter(turn, Phase::Leading, "etcd did not renew a lease in time").await;
-            }
-        }
     }
 }
