@@ -64,7 +64,7 @@ pub struct RecoverArgs {
     #[arg(long, value_name = "NAME", value_parser = super::snapshot::parse_cell)]
     pub cell: Option<String>,
     /// How long the new cell grants no locks, because clients of the old one may still hold them [default: 2m]
-    #[arg(long, value_parser = input::restore_lock_delay)]
+    #[arg(long, value_parser = input::duration)]
     pub lock_delay: Option<Duration>,
     /// Do not ask for confirmation; for scripts
     #[arg(long)]

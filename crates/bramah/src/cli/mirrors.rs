@@ -47,7 +47,7 @@ pub enum MirrorCommand {
         #[arg(long)]
         dry_run: bool,
         /// How long the data grants no locks, because clients of the source may still hold them [default: 2m]
-        #[arg(long, value_parser = input::restore_lock_delay)]
+        #[arg(long, value_parser = input::duration)]
         lock_delay: Option<Duration>,
     },
     /// Make a mirror writable and its source a mirror of it, without losing a write; safe to repeat

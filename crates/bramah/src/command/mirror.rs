@@ -101,12 +101,11 @@ async fn answer(client: &Client, command: MirrorCommand) -> Result<(String, Valu
                 Some(delay) => client.promote_mirror_with_lock_delay(&target, delay).await?,
                 None => client.promote_mirror(&target).await?,
             };
-            let delay = lock_delay.map_or("two minutes".to_owned(), |delay| format!("{delay:?}"));
             let mut text = promoted(&promotion, dry_run);
             if client.status().await.is_ok_and(|status| status.cell_version < 6) {
                 text += "\nbefore cell version 6 it moves no numbers and delays no locks, so stop all clients of the source";
-            } else if !dry_run && lock_delay != Some(Duration::ZERO) {
-                text += &format!("\nit grants no locks for {delay}");
+            } else if !dry_run && let Some(wait) = super::snapshot::lock_wait(lock_delay) {
+                text += &format!("\nit {wait}");
             }
             return Ok((text, json!(promotion)));
         }

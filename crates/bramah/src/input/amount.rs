@@ -54,12 +54,6 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// How long a restored cell grants no locks. It cannot be shortened afterwards, so a wrong unit must not get through.
-pub fn restore_lock_delay(text: &str) -> Result<Duration, String> {
-    let delay = duration(text)?;
-    if delay <= Duration::from_secs(600) { Ok(delay) } else { Err("it must be at most 10m".into()) }
-}
-
 fn unit_seconds(unit: &str) -> Option<f64> {
     Some(match unit.to_lowercase().as_str() {
         "us" | "µs" | "μs" => 1e-6,

@@ -14,7 +14,7 @@ pub use address::{
     MemberAddresses, address, addresses, is_dialable, member, members, plain_address, socket_address,
     socket_addresses,
 };
-pub use amount::{bytes, choice, duration, number, restore_lock_delay, seconds, switch};
+pub use amount::{bytes, choice, duration, number, seconds, switch};
 pub use level::log_filter;
 pub use moment::{history, moment, time};
 pub use node::node;

@@ -88,7 +88,7 @@ impl RestoreSettings {
             .transpose()?;
         let lock_delay = values
             .get("restore.lock_delay")
-            .map(|_| values.parse("restore.lock_delay", input::restore_lock_delay))
+            .map(|_| values.parse("restore.lock_delay", input::duration))
             .transpose()?;
         let Some(from) = values.get("restore.from") else {
             return match until.is_some() || history.is_some() {

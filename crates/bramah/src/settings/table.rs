@@ -500,7 +500,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "restore.lock_delay",
         kind: Kind::Duration,
         default: Default::Derived("2m"),
-        help: "How long the restored cell grants no locks, because clients of the old cell may still hold them. At most 10m",
+        help: "How long the restored cell grants no locks, because clients of the old cell may still hold them. Beyond 10m, only etcd's locks wait",
     },
     Setting {
         key: "stop_timeout",

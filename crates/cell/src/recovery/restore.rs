@@ -38,7 +38,8 @@ pub async fn restore(backup: Backup, into: Restored, path: &Path) -> Result<Owne
     restore_with_lock_delay(backup, into, path, None).await
 }
 
-/// The same as [`restore`], but the new cell grants no lock for this long, if that is given.
+/// The same as [`restore`], but the new cell grants no lock for this long, if that is given. Beyond ten minutes, only
+/// etcd's locks wait.
 ///
 /// # Errors
 /// As [`restore`].

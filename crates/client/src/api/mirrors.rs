@@ -288,7 +288,7 @@ impl Client {
         self.promote(target, None).await
     }
 
-    /// The same, but a subtree grants no locks for this long.
+    /// The same, but the data grants no locks for this long. A subtree waits for at most ten minutes.
     ///
     /// # Errors
     /// As [`Client::promote_mirror`].

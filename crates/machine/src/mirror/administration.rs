@@ -61,7 +61,7 @@ impl State {
                 }
                 Action::Promote => return self.end_mirror(&mirror, Item::is_ephemeral, events, effects),
                 Action::TakeOver { now_ms, lock_delay_ms, end } => {
-                    let reply = self.take_over(&mirror, now_ms, lock_delay_ms, events, effects)?;
+                    let reply = self.take_over(&mirror, now_ms, lock_delay_ms, end, events, effects)?;
                     self.record_end(mirror, end);
                     return Ok(reply);
                 }
@@ -184,6 +184,7 @@ impl State {
         mirror: &Mirror,
         now_ms: u64,
         lock_delay_ms: Option<u64>,
+        end: End,
         events: &mut Vec<Event>,
         effects: &mut Effects,
     ) -> Result<Reply, Failure> {
@@ -203,8 +204,9 @@ impl State {
                 self.count_keyspace();
                 self.note_lock_ttl(self.progress_of(&mirror.cell).map_or(0, |seen| seen.lock_ttl));
                 match lock_delay_ms {
-                    Some(delay_ms) => self.delay_key_locks(prefix.clone(), delay_ms),
-                    None => self.await_leases(prefix.clone(), self.time_ms),
+                    // The source has told how long its locks still wait.
+                    Some(delay_ms) if end == End::Switch => self.delay_key_locks(prefix.clone(), delay_ms),
+                    chosen => self.await_leases_for(prefix.clone(), chosen),
                 }
             }
         }

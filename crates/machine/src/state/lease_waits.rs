@@ -39,7 +39,15 @@ impl State {
         self.add_wait(Wait { prefix, until_ms, since_ms: Some(since_ms) });
     }
 
-    /// The same for a delay that an operator has chosen.
+    /// The same with the delay that an operator has chosen. Only one below the usual delay shortens the wait.
+    pub(crate) fn await_leases_for(&mut self, prefix: Bytes, delay_ms: Option<u64>) {
+        if delay_ms.is_none_or(|it| it >= USUAL_DELAY_MS) {
+            self.await_leases(prefix.clone(), self.time_ms);
+        }
+        self.delay_key_locks(prefix, delay_ms.unwrap_or(0));
+    }
+
+    /// Delays them for exactly this long.
     pub(crate) fn delay_key_locks(&mut self, prefix: Bytes, delay_ms: u64) {
         if delay_ms > 0 {
             self.add_wait(Wait { prefix, until_ms: self.time_ms.saturating_add(delay_ms), since_ms: None });

@@ -19,6 +19,9 @@ const CLEARED_PER_COMMAND: usize = 16;
 /// A lock that waits for another cell is delayed by this much at a time, so that it is granted soon after that has been heard.
 const AWAITING_STEP_MS: u64 = 250;
 
+/// A longer delay of a new history holds only for etcd's locks, because that of the tree cannot be shortened afterwards.
+const MAX_TREE_DELAY_MS: u64 = 600_000;
+
 /// The delay of a whole subtree is stored below this name, and that of the whole tree as the root's own.
 const SUBTREES: &str = "/ls/delays/";
 
@@ -51,14 +54,12 @@ impl State {
             self.time_ms = now_ms;
         }
         self.delay_locks_within(&Path::root(), delay_ms);
-        if delay_ms.is_none() {
-            self.await_leases(bytes::Bytes::new(), self.time_ms);
-        }
+        self.await_leases_for(bytes::Bytes::new(), delay_ms);
     }
 
     /// The same for the locks of a subtree.
     pub(crate) fn delay_locks_within(&mut self, top: &Path, delay_ms: Option<u64>) {
-        let delay_ms = delay_ms.unwrap_or(u64::from(MAX_LEASE_MS + MAX_LOCK_DELAY_MS));
+        let delay_ms = delay_ms.unwrap_or(u64::from(MAX_LEASE_MS + MAX_LOCK_DELAY_MS)).min(MAX_TREE_DELAY_MS);
         let (delays, name) = (&mut self.locks.orphaned_delays, name_of_subtree(top));
         delays.take(&name);
         if delay_ms > 0 && !planted::is(Bug::RestoredLocksFree) {

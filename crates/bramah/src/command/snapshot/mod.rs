@@ -72,11 +72,18 @@ fn as_json(header: &BackupHeader) -> Value {
 
 /// A further sentence about the time for which a new cell grants no locks.
 pub(super) fn lock_delay_note(chosen: Option<Duration>) -> String {
-    match chosen {
-        None => ". The new cell grants no locks for two minutes".to_owned(),
-        Some(Duration::ZERO) => String::new(),
-        Some(delay) => format!(". The new cell grants no locks for {delay:?}"),
-    }
+    lock_wait(chosen).map_or(String::new(), |wait| format!(". The new cell {wait}"))
+}
+
+/// What a new history does about locks. `None` if they do not wait.
+pub(super) fn lock_wait(chosen: Option<Duration>) -> Option<String> {
+    let of_tree = Duration::from_secs(600);
+    Some(match chosen {
+        None => "grants no locks for two minutes".to_owned(),
+        Some(Duration::ZERO) => return None,
+        Some(delay) if delay <= of_tree => format!("grants no locks for {delay:?}"),
+        Some(delay) => format!("grants no locks for {of_tree:?}, and none to clients of etcd for {delay:?}"),
+    })
 }
 
 /// A further sentence for a state that lists other cells.

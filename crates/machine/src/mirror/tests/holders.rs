@@ -498,3 +498,35 @@ fn a_chosen_delay_of_a_promotion_holds_for_any_lease_and_only_for_its_prefix() {
     pass(&mut pair.west, 5_000);
     assert!(may_contend(&mut pair.west, 600));
 }
+
+/// Guarantee L-9.
+#[test]
+fn a_long_chosen_delay_covers_an_unseen_lease_and_shortens_no_wait() {
+    let losses: [fn(Pair, Option<u64>) -> Cell; 2] = [
+        |mut pair, lock_delay_ms| {
+            pair.east.state.delay_all_locks(lock_delay_ms, 1);
+            pair.east
+        },
+        |mut pair, lock_delay_ms| {
+            pair.west.state.note_lock_ttl(900);
+            pair.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms, end: End::FailOver }).unwrap();
+            pair.west
+        },
+    ];
+    for lose in losses {
+        for (chosen_ms, expected_ms) in [(120_000, 900_000), (3_600_000, 3_600_000)] {
+            let mut pair = pair(keys("k/"), keys("k/"));
+            assert!(may_contend(&mut pair.east, 900));
+            let mut cell = lose(pair, Some(chosen_ms));
+            pass(&mut cell, expected_ms - 2_000);
+            assert!(!may_contend(&mut cell, 10) && cell.state.awaits_long_leases());
+            assert!(!cell.state.delays_all_locks(), "the tree does not wait that long");
+            let waiting = cell.state.clone();
+            cell.run(MirrorCommand::new(0, tree("/"), Action::ForgetLeases).into()).unwrap();
+            assert!(may_contend(&mut cell, 10));
+            cell.state = waiting;
+            pass(&mut cell, 3_000);
+            assert!(may_contend(&mut cell, 10));
+        }
+    }
+}
