@@ -159,10 +159,12 @@ pub enum Bug {
     SwitchUnfenced,
     /// A cell grants a lock with a longer lease than the fence of etcd has recorded.
     LockUnrecorded,
+    /// A cell that restarts serves its keys although an operator has put etcd in charge.
+    AbandonedCellServes,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 76] = [
+pub const ALL: [(Bug, &str); 77] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
@@ -239,6 +241,7 @@ pub const ALL: [(Bug, &str); 76] = [
     (Bug::RollbackUnnoticed, "rollback-unnoticed"),
     (Bug::SwitchUnfenced, "switch-unfenced"),
     (Bug::LockUnrecorded, "lock-unrecorded"),
+    (Bug::AbandonedCellServes, "abandoned-cell-serves"),
 ];
 
 #[cfg(feature = "planted")]

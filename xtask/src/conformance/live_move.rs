@@ -58,10 +58,43 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
             ..Setting::new(&setting.root, &setting.store)
         };
         new_folder(&setting.folder)?;
-        let mut pair = tally
-            .step(&name, || Pair::follow(&setting, Pair::secured_etcd(&setting, &Store::Etcd(program))?))?;
+        let mut pair = tally.step(&name, || {
+            Pair::follow(&setting, Pair::secured_etcd(&setting, &Store::Etcd(program.clone()))?)
+        })?;
         move_there_and_back(&setting, &mut pair, &name, tally)?;
+        drop(pair);
+        let setting = Setting { folder: setting.folder.join("slow"), ..setting };
+        move_from_slow_etcd(&setting, &Store::Etcd(program), minor, tally)?;
     }
+    Ok(())
+}
+
+/// This etcd takes about as long to hash a password as the shortest lease lasts. In the end it loses its data.
+fn move_from_slow_etcd(setting: &Setting, store: &Store, minor: u32, tally: &mut Tally) -> Result<()> {
+    // etcd 3.4 serves nobody while it adds a user.
+    let (folder, options) = (setting.folder.join("etcd"), if minor > 4 { "--bcrypt-cost 15" } else { "" });
+    let mut pair = Pair::follow(setting, Cluster::new(store, &folder, 3, options)?.started()?)?;
+    let [direct, control] = pair.clients()?;
+    tally.step(&format!("etcd 3.{minor}: a lease of 2 s survives three switches"), || {
+        let holder = control.start("holder", "lock held --ttl 2")?;
+        holder.prints("held/")?;
+        for order in ["switch", "switch --back", "switch"] {
+            pair.order(order)?;
+        }
+        ensure!(holder.process.is_alive()?, "{}", read(&holder.log));
+        control.prints("get held --prefix", "held/")
+    })?;
+    let open = tally.step("an etcd that returns empty is blocked, and the cell goes on", || {
+        pair.etcd.kill_all();
+        (1..=3).try_for_each(|member| std::fs::remove_dir_all(folder.join(format!("data-{member}"))))?;
+        pair.etcd.spawn_missing()?;
+        let began = Instant::now();
+        within(60, || direct.fails("put straggler 1", "corrupt"))?;
+        let open = began.elapsed();
+        control.run("put alone 1")?;
+        pair.order("finish").map(|_| open)
+    })?;
+    tally.notes.push(format!("an empty etcd 3.{minor} was blocked {} ms after its start", open.as_millis()));
     Ok(())
 }
 

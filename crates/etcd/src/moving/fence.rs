@@ -1,25 +1,23 @@
-//! Closes an etcd to everybody but one user, by means of its Auth (guarantee V-6).
+//! Closes an etcd to everybody but the cell and the operator, by means of its Auth (guarantee V-6).
 //!
-//! An alarm would also block that user. How to undo the fence is stored in etcd, as the key of a permission, because a key would
+//! An alarm would also block the cell. How to undo the fence is stored in etcd, as the key of a permission, because a key would
 //! make a revision. So the fence can be lifted without the cell. Further permissions hold what [relies](Reliance) on the
 //! fence. Each function can be repeated after an interruption.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bramah_machine::keyspace::{Auth, Error, ROOT};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
-use super::upstream::{ANSWER_LIMIT, Upstream, is_denial};
+use super::cell_user::{CellUser, add_administrator, grant, set_password};
+use super::upstream::{Upstream, unless};
 use crate::methods::{
-    AUTH_DISABLE, AUTH_ENABLE, AUTH_STATUS, RANGE, ROLE_ADD, ROLE_DELETE, ROLE_GET, ROLE_GRANT_PERMISSION,
-    ROLE_LIST, ROLE_REVOKE_PERMISSION, USER_ADD, USER_CHANGE_PASSWORD, USER_DELETE, USER_GET,
-    USER_GRANT_ROLE, USER_LIST, USER_REVOKE_ROLE,
+    AUTH_DISABLE, AUTH_ENABLE, AUTH_STATUS, ROLE_ADD, ROLE_DELETE, ROLE_GET, ROLE_GRANT_PERMISSION,
+    ROLE_LIST, ROLE_REVOKE_PERMISSION, USER_DELETE, USER_GET, USER_LIST, USER_REVOKE_ROLE,
 };
 use crate::{Code, Status, pb};
 
-/// The name of the user that passes the fence, and of the role that records how to undo it.
+/// The name of the user as which an operator passes the fence, and of the role that records how to undo it.
 pub const NAME: &str = "bramah-fence";
 
 /// How many changes are under way at once, so that they share etcd's syncs.
@@ -76,21 +74,6 @@ fn note() -> pb::RoleName {
     pb::RoleName { role: NAME.to_owned() }
 }
 
-fn password_of(name: &str, password: &str) -> pb::Password {
-    pb::Password { name: name.to_owned(), password: password.to_owned(), ..Default::default() }
-}
-
-/// Success, also if this error says that the change was made before.
-pub fn unless<T>(done: Error, result: Result<T, Status>) -> Result<(), Status> {
-    result.err().filter(|status| *status != done.into()).map_or(Ok(()), Err)
-}
-
-async fn grant(etcd: &Upstream, user: &str, role: &str) -> Result<(), Status> {
-    etcd.call(USER_GRANT_ROLE, &pb::GrantRoleRequest { user: user.to_owned(), role: role.to_owned() })
-        .await
-        .map(drop)
-}
-
 async fn revoke(etcd: &Upstream, name: String, role: String) -> Result<(), Status> {
     unless(Error::RoleNotGranted, etcd.call(USER_REVOKE_ROLE, &pb::RevokeRoleRequest { name, role }).await)
 }
@@ -109,8 +92,9 @@ pub async fn has_auth(etcd: &Upstream, auth: &Auth, revision: u64) -> Result<boo
     if now != 0 {
         return Ok(now == revision);
     }
-    let (users, roles) =
+    let (mut users, roles) =
         (etcd.call(USER_LIST, &pb::Empty {}).await?.users, etcd.call(ROLE_LIST, &pb::Empty {}).await?.roles);
+    users.retain(|user| CellUser::move_of(user).is_none());
     let mut is_equal = users.len() == auth.users().count() && roles.len() == auth.roles().count();
     for user in users {
         let roles = etcd.call(USER_GET, &name(&user)).await?.roles;
@@ -125,51 +109,36 @@ pub async fn has_auth(etcd: &Upstream, auth: &Auth, revision: u64) -> Result<boo
     Ok(is_equal)
 }
 
-/// Records the Auth that etcd has and what will rely on the fence, and adds the user with this password. That keeps nobody out yet.
+/// Records the Auth that etcd has and what will rely on the fence, and adds the users that pass it. That keeps nobody out yet.
 pub async fn prepare(
     etcd: &Upstream,
     auth: &Auth,
-    password: &str,
+    own: &CellUser,
     reliance: &Reliance,
 ) -> Result<(), Status> {
     let before = Before::of(auth);
+    own.add(etcd).await?;
     unless(Error::RoleExists, etcd.call(ROLE_ADD, &name(NAME)).await)?;
     record(etcd, postcard::to_stdvec(&before).expect("it can be encoded")).await?;
-    confirm(etcd, reliance).await?;
+    extend(etcd, &Reliance::default(), reliance).await?;
     for user in [NAME, ROOT].into_iter().filter(|user| *user == NAME || !before.is_enabled) {
-        let request =
-            pb::UserAddRequest { name: user.to_owned(), password: password.to_owned(), ..Default::default() };
-        unless(Error::UserExists, etcd.call_hashing(USER_ADD, &request).await)?;
-        grant(etcd, user, ROOT).await?;
+        add_administrator(etcd, user, own.fence_password()).await?;
     }
-    etcd.sign_in().await
+    Ok(())
 }
 
-/// Takes all roles away, and gives `root` the same password.
-pub async fn close(etcd: &Upstream, auth: &Auth, password: &str) -> Result<(), Status> {
+/// Takes all roles away, and changes the password of `root`.
+pub async fn close(etcd: &Upstream, auth: &Auth, own: &CellUser) -> Result<(), Status> {
     let before = Before::of(auth);
     let revocations = stream::iter(before.revoked()).map(|(user, role)| revoke(etcd, user, role));
     revocations.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
     if before.root.flatten().is_some() {
-        etcd.call_hashing(USER_CHANGE_PASSWORD, &password_of(ROOT, password)).await?;
+        set_password(etcd, ROOT, own.hash.as_bytes(), Some(own.fence_password())).await?;
     }
     if !before.is_enabled {
         etcd.call(AUTH_ENABLE, &pb::Empty {}).await?;
     }
     Ok(())
-}
-
-/// Whether etcd refuses the client certificate alone. It cannot be made to refuse one for the name `root`.
-pub async fn keeps_out(etcd: &Upstream) -> Result<bool, Status> {
-    let outsider = etcd.without_login();
-    match outsider
-        .attempt(&outsider.client().await?, (RANGE, &Upstream::any_read()), ANSWER_LIMIT)
-        .await
-        .map_err(Status::from)
-    {
-        Err(status) if is_denial(&status) => Ok(true),
-        result => result.map(|_| false),
-    }
 }
 
 async fn record(etcd: &Upstream, key: Vec<u8>) -> Result<(), Status> {
@@ -201,9 +170,8 @@ pub async fn reliance(etcd: &Upstream) -> Result<Option<Reliance>, Status> {
     Ok(recorded(etcd).await?.map(|(_, reliance)| reliance))
 }
 
-/// Records what is new about that, and returns false without a fence.
-pub async fn confirm(etcd: &Upstream, now: &Reliance) -> Result<bool, Status> {
-    let Some(known) = reliance(etcd).await? else { return Ok(false) };
+/// Records what etcd does not know yet.
+pub async fn extend(etcd: &Upstream, known: &Reliance, now: &Reliance) -> Result<(), Status> {
     for replica in now.replicas.iter().filter(|it| !known.replicas.contains(it)) {
         record(etcd, [&[REPLICA], replica.as_bytes()].concat()).await?;
     }
@@ -219,10 +187,10 @@ pub async fn confirm(etcd: &Upstream, now: &Reliance) -> Result<bool, Status> {
             unless(Error::PermissionNotGranted, etcd.call(ROLE_REVOKE_PERMISSION, &shorter).await)?;
         }
     }
-    Ok(true)
+    Ok(())
 }
 
-/// Undoes all of that, and asks `may_go_on` before each step. etcd 3.4 needs the password of `root` in plain text. Returns false if
+/// Undoes all but the [`CellUser`], and asks `may_go_on` before each step. etcd 3.4 needs the password of `root` in plain text. Returns false if
 /// `root` keeps the password of the fence for lack of it.
 pub async fn lift<F: Future<Output = Result<(), Status>>>(
     etcd: &Upstream,
@@ -236,17 +204,8 @@ pub async fn lift<F: Future<Output = Result<(), Status>>>(
             etcd.call(AUTH_DISABLE, &pb::Empty {}).await?;
         }
         if let Some(Some(hash)) = &before.root {
-            let request = match etcd.is_oldest_version().await? {
-                true => root_password.map(|password| password_of(ROOT, password)),
-                false => {
-                    Some(pb::Password { hashed_password: STANDARD.encode(hash), ..password_of(ROOT, "") })
-                }
-            };
-            is_complete = request.is_some();
-            if let Some(request) = request {
-                may_go_on().await?;
-                etcd.call_hashing(USER_CHANGE_PASSWORD, &request).await?;
-            }
+            may_go_on().await?;
+            is_complete = set_password(etcd, ROOT, hash, root_password).await?;
         }
         may_go_on().await?;
         let grants =

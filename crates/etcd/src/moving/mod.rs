@@ -10,12 +10,16 @@
 
 mod order;
 mod upstream;
+mod cell_user;
 pub mod fence;
+mod standing;
 mod direct_clients;
 mod members;
 
 pub use bramah_machine::internal::moving::Phase;
+pub use cell_user::CellUser;
 pub use direct_clients::{direct_clients, is_used_by_cell};
 pub use members::{address_of, advertised};
 pub use order::Order;
-pub use upstream::{Failed, Login, Upstream, is_denial};
+pub use standing::{Standing, abandon, block_writes, clean_up, is_prepared, standing};
+pub use upstream::{Failed, Login, Upstream, is_denial, unless};

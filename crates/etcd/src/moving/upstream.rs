@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bramah_machine::keyspace::Error;
 use bramah_wire::transport::Transport;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use prost::Message;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
@@ -16,7 +18,7 @@ use crate::{Client, Code, Status, pb};
 pub(super) const LABEL: &str = "bramah";
 
 /// How long one member may take to accept a connection, and to answer a small call.
-pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
 /// How long a member that still answers may take to hash a password. It goes on when the caller gives up, so repeating makes it slower.
 const HASH_LIMIT: Duration = Duration::from_secs(60);
@@ -63,6 +65,8 @@ struct Current {
     member: usize,
     /// It is valid at every member, and a new one costs etcd the hash of a password.
     token: Option<String>,
+    /// Whether it does without a login, until etcd denies a call.
+    is_anonymous: bool,
 }
 
 impl std::fmt::Debug for Upstream {
@@ -79,6 +83,11 @@ pub fn is_denial(status: &Status) -> bool {
         || ["revision of auth store is old", "revision in header is old"]
             .iter()
             .any(|text| status.message.ends_with(text))
+}
+
+/// Success, also if this error says that the change was made before.
+pub fn unless<T>(done: Error, result: Result<T, Status>) -> Result<(), Status> {
+    result.err().filter(|status| *status != done.into()).map_or(Ok(()), Err)
 }
 
 /// Waits for work that hashes a password, for as long as the member answers other calls.
@@ -102,6 +111,15 @@ impl Upstream {
         Upstream { transport, addresses, logins, current: Arc::default() }
     }
 
+    /// Signs in only once etcd has denied a call.
+    #[must_use]
+    pub fn signing_in_on_demand(self) -> Upstream {
+        Upstream {
+            current: Arc::new(Mutex::new(Current { is_anonymous: true, ..Current::default() })),
+            ..self
+        }
+    }
+
     /// Goes on with the member, the connection and the sign-in of an earlier one for the same addresses.
     #[must_use]
     pub fn succeeding(self, earlier: &Upstream) -> Upstream {
@@ -123,15 +141,20 @@ impl Upstream {
     async fn connect_to_any(&self, current: &mut Current) -> Result<Arc<Client>, Status> {
         let mut failure = SILENT;
         for _ in 0..self.addresses.len() {
-            let address = &self.addresses[current.member];
-            match self.connect(address, &mut current.token).await {
+            let client;
+            (current.member, client) = self.first_to_answer(current.member).await?;
+            let signed_in = match &mut current.token {
+                Some(token) => client.with_token(token),
+                None if current.is_anonymous => Ok(client),
+                token => while_answering(&client, self.try_logins(client.clone(), token))
+                    .await
+                    .unwrap_or(Err(SILENT)),
+            };
+            match signed_in {
                 Ok(client) => return Ok(Arc::clone(current.client.insert(Arc::new(client)))),
                 Err(status) if is_denial(&status) => return Err(status),
                 Err(status) => {
-                    failure = Status::new(
-                        Code::Unavailable,
-                        format_args!("cannot use etcd at {address}: {status}"),
-                    );
+                    failure = self.unusable(current.member, &status);
                     current.member = (current.member + 1) % self.addresses.len();
                 }
             }
@@ -139,30 +162,42 @@ impl Upstream {
         Err(failure)
     }
 
-    async fn connect(&self, address: &str, token: &mut Option<String>) -> Result<Client, Status> {
-        let mut client =
-            timeout(ANSWER_LIMIT, Client::connect(&*self.transport, address)).await.unwrap_or(Err(SILENT))?;
-        client.label = Some(LABEL);
-        match token {
-            Some(token) => client.with_token(token),
-            None => {
-                while_answering(&client, self.try_logins(client.clone(), token)).await.unwrap_or(Err(SILENT))
+    fn unusable(&self, member: usize, why: &Status) -> Status {
+        Status::new(Code::Unavailable, format_args!("cannot use etcd at {}: {why}", self.addresses[member]))
+    }
+
+    /// Connects to the members in turn, without waiting for one that hangs.
+    async fn first_to_answer(&self, first: usize) -> Result<(usize, Client), Status> {
+        let mut members = (first..self.addresses.len()).chain(0..first);
+        let (mut attempts, mut failure) = (FuturesUnordered::new(), SILENT);
+        loop {
+            attempts.extend(members.next().map(|member| async move { (member, self.connect(member).await) }));
+            match timeout(PROBE_PAUSE, attempts.next()).await {
+                Ok(Some((member, Ok(client)))) => return Ok((member, client)),
+                Ok(Some((member, Err(status)))) => failure = self.unusable(member, &status),
+                Ok(None) => return Err(failure),
+                Err(_) => {}
             }
+        }
+    }
+
+    async fn connect(&self, member: usize) -> Result<Client, Status> {
+        let connecting = Client::connect(&*self.transport, &self.addresses[member]);
+        let mut client = timeout(ANSWER_LIMIT, connecting).await.unwrap_or(Err(SILENT))?;
+        client.label = Some(LABEL);
+        // A member that hangs, or refuses the certificate, shows that only with the first call.
+        match timeout(ANSWER_LIMIT, client.call(STATUS, &pb::Empty {})).await.unwrap_or(Err(SILENT)) {
+            Err(status) if status.code == Code::Unavailable => Err(status),
+            _ => Ok(client),
         }
     }
 
     async fn try_logins(&self, client: Client, token: &mut Option<String>) -> Result<Client, Status> {
         for login in &self.logins {
-            let Some((name, password)) = login.clone() else {
-                // A refused certificate shows only with the first call.
-                return match client.call(STATUS, &pb::Empty {}).await {
-                    Err(status) if !is_denial(&status) => Err(status),
-                    _ => Ok(client),
-                };
-            };
+            let Some((name, password)) = login.clone() else { return Ok(client) };
             match client.call(AUTHENTICATE, &pb::Password { name, password, ..Default::default() }).await {
                 Ok(response) => {
-                    // An interrupted switch may have left the user of the fence without its role.
+                    // An interrupted switch may have left a new user without its role.
                     let signed_in = client.with_token(&response.token)?;
                     let listed = if self.logins.len() > 1 {
                         signed_in.call(USER_LIST, &pb::Empty {}).await.err()
@@ -190,9 +225,17 @@ impl Upstream {
         self.client().await.map(drop)
     }
 
-    /// The same etcd for a client that has only the certificate.
-    pub(super) fn without_login(&self) -> Upstream {
-        Upstream::new(Arc::clone(&self.transport), self.addresses.clone(), vec![None])
+    /// Whether etcd refuses the client certificate alone. It cannot be made to refuse one for the name `root`.
+    pub(super) async fn refuses_strangers(&self) -> Result<bool, Status> {
+        let client = self.client().await?;
+        let mut stranger = Client::clone(&client);
+        stranger.token = None;
+        match timeout(ANSWER_LIMIT, stranger.call(RANGE, &Upstream::any_read())).await.unwrap_or(Err(SILENT))
+        {
+            Err(status) if is_denial(&status) => Ok(true),
+            Err(status) => Err(self.failed(&client, status).into()),
+            Ok(_) => Ok(false),
+        }
     }
 
     /// Gives up a connection on which a call has failed so, if that may be its fault.
@@ -207,7 +250,7 @@ impl Upstream {
             && current.client.take_if(|it| Arc::ptr_eq(it, client)).is_some()
         {
             match is_denied {
-                true => current.token = None,
+                true => (current.token, current.is_anonymous) = (None, false),
                 false => current.member = (current.member + 1) % self.addresses.len(),
             }
         }

@@ -30,6 +30,8 @@ pub struct Link {
     pub lock_ttl: i64,
     /// The addresses that the members advertised when the leader last asked. The operator may have given another for one of them.
     pub advertised: Vec<String>,
+    /// Tells this move from others with the same etcd. It is the first turn.
+    pub id: u64,
 }
 
 impl Link {
@@ -76,7 +78,7 @@ pub enum Phase {
     Restored,
     /// The copy was discarded. Clients that still come here must not find an empty keyspace.
     Discarded,
-    /// The fence was lifted while the cell was in charge, so the cell has stopped.
+    /// An operator has given the cell up, or may have, so it has stopped.
     Unfenced,
     /// All replicas were down while the cell was in charge. Calls wait until the leader has seen that the fence still stands.
     Returning,

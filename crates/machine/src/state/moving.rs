@@ -194,6 +194,7 @@ impl State {
                     difference,
                     lock_ttl: 0,
                     advertised,
+                    id: turn,
                 };
                 self.set_etcd_link(Some(link));
                 return Ok(());

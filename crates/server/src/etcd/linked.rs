@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_etcd::moving::{Login, Upstream, fence};
+use bramah_etcd::moving::{CellUser, Login, Upstream, fence};
 use bramah_etcd::{Code, Status};
 use bramah_machine::keyspace::ROOT;
 use bramah_machine::text_lines;
@@ -23,7 +23,9 @@ const MAX_PASSWORD_BYTES: usize = 72;
 /// What a replica keeps for a move.
 pub(super) struct Linked {
     dialer: Dialer,
-    known: Mutex<Option<(Vec<String>, Arc<Connections>)>>,
+    known: Mutex<Option<Arc<Connections>>>,
+    /// Reading the files may include a hash, so one call does it for all.
+    reading: tokio::sync::Mutex<()>,
     /// Whether watches would miss changes, because the copy does not follow etcd.
     pub(super) is_stale: watch::Sender<bool>,
     /// One read at a time is compared with the copy.
@@ -37,21 +39,30 @@ pub(super) struct Connections {
     pub(super) outside: Upstream,
     /// For the leader's work. It passes the fence.
     pub(super) inside: Upstream,
+    /// For the keep-alives of clients, which must not wait for the sign-ins of the others. It passes the fence too.
+    pub(super) renewing: Upstream,
     pub(super) has_tls: bool,
+    /// That of the move.
+    pub(super) id: u64,
+    addresses: Vec<String>,
     login: Login,
-    fence_password: Option<String>,
+    user: Option<CellUser>,
 }
 
 impl Connections {
-    pub(super) fn fence_password(&self) -> Result<&str, Status> {
+    pub(super) fn cell_user(&self) -> Result<&CellUser, Status> {
         let missing = "the fence needs a password in the file _etcd/fence-password of `mirror_credentials`, on every replica";
         let refuse = |why| Err(Status::of(Code::FailedPrecondition, why));
-        match (&self.fence_password, &self.login) {
+        match (&self.user, &self.login) {
             (None, _) => refuse(missing),
-            (Some(own), Some((user, password))) if own == password || user == fence::NAME => refuse(
-                "_etcd/fence-password must differ from _etcd/password, or the fence would not keep root out",
-            ),
-            (Some(own), _) if own.len() > MAX_PASSWORD_BYTES => {
+            (Some(own), Some((user, password)))
+                if own.fence_password() == password || user == fence::NAME =>
+            {
+                refuse(
+                    "_etcd/fence-password must differ from _etcd/password, or the fence would not keep root out",
+                )
+            }
+            (Some(own), _) if own.fence_password().len() > MAX_PASSWORD_BYTES => {
                 refuse("_etcd/fence-password may have at most 72 bytes")
             }
             (Some(own), _) => Ok(own),
@@ -66,29 +77,41 @@ impl Connections {
 impl Linked {
     pub(super) fn new(dialer: Dialer) -> Linked {
         let (is_stale, sampling) = (watch::Sender::new(false), Arc::new(Semaphore::new(1)));
-        Linked { dialer, known: Mutex::default(), is_stale, sampling, read_at: Mutex::default() }
+        Linked {
+            dialer,
+            known: Mutex::default(),
+            reading: tokio::sync::Mutex::default(),
+            is_stale,
+            sampling,
+            read_at: Mutex::default(),
+        }
     }
 
-    pub(super) async fn to(&self, addresses: &[String]) -> Result<Arc<Connections>, Status> {
-        let known = || {
-            self.known.lock().as_ref().filter(|(known, _)| known == addresses).map(|(_, it)| Arc::clone(it))
-        };
-        if let Some(connections) = known().filter(|_| self.read_at.lock().is_some()) {
+    pub(super) async fn to(&self, id: u64, addresses: &[String]) -> Result<Arc<Connections>, Status> {
+        let known = || self.known.lock().clone().filter(|it| it.id == id);
+        let current = || known().filter(|it| it.addresses == addresses && self.read_at.lock().is_some());
+        if let Some(connections) = current() {
             return Ok(connections);
         }
-        let (dialer, members) = (self.dialer.clone(), addresses.to_vec());
-        let read = match dialer.fence_password {
-            Some(_) => Ok(connections(&dialer, &members)),
-            None => tokio::task::spawn_blocking(move || connections(&dialer, &members)).await,
+        let _reading = self.reading.lock().await;
+        if let Some(connections) = current() {
+            return Ok(connections);
+        }
+        let (dialer, members, user) =
+            (self.dialer.clone(), addresses.to_vec(), known().and_then(|it| it.user.clone()));
+        let read = move || connections(&dialer, id, members, user);
+        let mut connections = match self.dialer.fence_password {
+            Some(_) => read()?,
+            None => tokio::task::spawn_blocking(read).await.map_err(|_| Status::STOPPED)??,
         };
-        let mut connections = read.map_err(|_| Status::STOPPED)??;
-        if let Some(earlier) = known() {
+        if let Some(earlier) = known().filter(|it| it.addresses == addresses) {
             connections.outside = connections.outside.succeeding(&earlier.outside);
             connections.inside = connections.inside.succeeding(&earlier.inside);
+            connections.renewing = connections.renewing.succeeding(&earlier.renewing);
         }
         let connections = Arc::new(connections);
         *self.read_at.lock() = Some(Instant::now());
-        *self.known.lock() = Some((addresses.to_vec(), Arc::clone(&connections)));
+        *self.known.lock() = Some(Arc::clone(&connections));
         Ok(connections)
     }
 
@@ -103,7 +126,12 @@ impl Linked {
     }
 }
 
-fn connections(dialer: &Dialer, addresses: &[String]) -> Result<Connections, Status> {
+fn connections(
+    dialer: &Dialer,
+    id: u64,
+    addresses: Vec<String>,
+    earlier: Option<CellUser>,
+) -> Result<Connections, Status> {
     let has_tls = addresses.iter().any(|address| address.starts_with(HTTPS));
     let (transport, folder) =
         dialer.to_etcd(has_tls).map_err(|failure| Status::new(Code::FailedPrecondition, failure.message))?;
@@ -116,14 +144,28 @@ fn connections(dialer: &Dialer, addresses: &[String]) -> Result<Connections, Sta
     let members: Vec<String> = addresses.iter().map(|it| it.trim_start_matches(HTTPS).to_owned()).collect();
     let with_fence_password =
         |user: &str| fence_password.clone().map(|password| Some((user.to_owned(), password)));
-    // In etcd 3.4, root keeps that password when an operator lifts the fence, which the cell must notice.
-    let logins = [with_fence_password(fence::NAME), Some(login.clone()), with_fence_password(ROOT)];
+    let user = fence_password.clone().map(|password| {
+        earlier.filter(|it| it.fence_password() == password).unwrap_or_else(|| CellUser::derive(id, password))
+    });
+    let (own, given) = (user.as_ref().map(CellUser::login), Some(login.clone()));
+    let upstream = |logins: &[&Option<Login>]| {
+        Upstream::new(
+            Arc::clone(&transport),
+            members.clone(),
+            logins.iter().copied().flatten().cloned().collect(),
+        )
+    };
     Ok(Connections {
-        outside: Upstream::new(Arc::clone(&transport), members.clone(), vec![login.clone()]),
-        inside: Upstream::new(transport, members, logins.into_iter().flatten().collect()),
+        outside: upstream(&[&given]),
+        // In etcd 3.4, root keeps that password when an operator lifts the fence, which the cell must notice.
+        inside: upstream(&[&own, &with_fence_password(fence::NAME), &given, &with_fence_password(ROOT)]),
+        // Older versions of etcd renew a lease for anybody.
+        renewing: upstream(&[&own, &given]).signing_in_on_demand(),
         has_tls,
+        id,
+        addresses,
         login,
-        fence_password,
+        user,
     })
 }
 

@@ -48,6 +48,7 @@ pub(crate) fn of(state: &State) -> Option<EtcdMove> {
         Phase::Returning => returning,
     };
     let problem = match link.phase {
+        Phase::Alone if !link.trouble.is_empty() => link.trouble.clone(),
         Phase::Alone => format!("etcd is no standby any more, because {}: the way back is a snapshot", link.why),
         Phase::Restored => "the cell was restored during a move from etcd, and its keyspace is closed: run `bramah etcd finish`, with --discard if etcd is in charge".to_owned(),
         Phase::Unfenced => "the fence of etcd was lifted, so the keyspace is closed: if etcd has the data to keep, run `bramah etcd finish --discard`; otherwise stop etcd, and restore a backup of the cell".to_owned(),

@@ -253,6 +253,7 @@ fn bugs_between_cells_are_found() {
         ("rollback-grants-locks", "two holders"),
         ("restore-resumes-mirrors", "did not stop"),
         ("lock-unrecorded", "etcd lacks a lock"),
+        ("abandoned-cell-serves", "both sides accept writes"),
     ] {
         let found = (5..25).any(|seed| {
             let report = storm(seed, &[&SHORT_AND_NEAR[..], &["--bug", bug]].concat());

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_etcd::moving::{Upstream, fence, is_used_by_cell};
+use bramah_etcd::moving::{Upstream, abandon, fence, is_used_by_cell};
 use futures_util::future::join_all;
 use serde_json::json;
 use tokio::net::TcpStream;
@@ -38,20 +38,19 @@ pub(super) async fn run(shared: &Shared, args: &UnfenceArgs) -> Result<(), Failu
         false => connection.failure(&status),
     };
     if let Some(reliance) = fence::reliance(&etcd).await.map_err(failure)? {
-        let check = || check_cell_has_stopped(&etcd, &reliance.replicas, args);
-        check().await?;
-        if reliance.lock_ttl == fence::Reliance::UNBOUNDED && args.lock_delay.is_none() {
-            return Err(Failure::refused(FINISHED).with_next(STATE_DELAY));
-        }
-        let delay = args.lock_delay.unwrap_or(Duration::from_secs(reliance.lock_ttl));
-        if !delay.is_zero() {
-            eprintln!(
-                "waiting {} s, because clients may still trust the locks of the cell; give --lock-delay 0s if they have stopped",
-                delay.as_secs()
-            );
-            sleep(delay).await;
-            check().await?;
-        }
+        check_cell_has_stopped(&etcd, &reliance.replicas, args).await?;
+        lock_delay(&reliance, args)?;
+    }
+    // A cell that returns during the wait must grant no further lock.
+    abandon(&etcd).await.map_err(failure)?;
+    let recorded = fence::reliance(&etcd).await.map_err(failure)?;
+    let delay = recorded.map_or(Ok(Duration::ZERO), |it| lock_delay(&it, args))?;
+    if !delay.is_zero() {
+        eprintln!(
+            "waiting {} s, because clients may still trust the locks of the cell; give --lock-delay 0s if they have stopped",
+            delay.as_secs()
+        );
+        sleep(delay).await;
     }
     let is_complete = fence::lift(&etcd, None, || async { Ok(()) }).await.map_err(failure)?;
     let text = match is_complete {
@@ -59,6 +58,14 @@ pub(super) async fn run(shared: &Shared, args: &UnfenceArgs) -> Result<(), Failu
         false => "etcd has no fence, but root still has its password: run `etcdctl user passwd root`",
     };
     Printer { json: shared.is_json() }.answer(text, json!({ "root_password_restored": is_complete }))
+}
+
+fn lock_delay(reliance: &fence::Reliance, args: &UnfenceArgs) -> Result<Duration, Failure> {
+    match (args.lock_delay, reliance.lock_ttl) {
+        (Some(chosen), _) => Ok(chosen),
+        (None, fence::Reliance::UNBOUNDED) => Err(Failure::refused(FINISHED).with_next(STATE_DELAY)),
+        (None, recorded) => Ok(Duration::from_secs(recorded)),
+    }
 }
 
 /// The checks can refute the operator's word, but cannot replace it.

@@ -46,14 +46,17 @@ impl Etcd {
         self.barrier().await?;
         let etcd = self.connections().await?;
         let (link, keyspace) = self.linked_keyspace()?;
+        let theirs = self.revision_of_etcd(&etcd).await?;
+        // The lag of a copy that is stuck keeps growing.
+        if !link.trouble.is_empty() {
+            self.report(Some(theirs), link.trouble.clone()).await?;
+        }
         if !link.difference.is_empty() {
             return Err(refusal(&link.difference));
         }
         // A restore of etcd ends the watch, and so always leads here.
         let ours = keyspace.store().revision();
-        if self.revision_of_etcd(&etcd).await? < ours
-            || !has_same_revision(&etcd.inside, keyspace.store(), ours).await?
-        {
+        if theirs < ours || !has_same_revision(&etcd.inside, keyspace.store(), ours).await? {
             let difference = format!("etcd has lost its revision {ours}, so it was restored or replaced");
             return Err(self
                 .note(MoveStep::Compared { revision: ours, difference })

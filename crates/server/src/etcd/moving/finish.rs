@@ -2,6 +2,7 @@
 
 use bramah_etcd::Status;
 use bramah_etcd::moving::fence::{self, Reliance};
+use bramah_etcd::moving::{Standing, clean_up, standing};
 use bramah_machine::internal::moving::{Link, MoveStep, Phase};
 use tokio::time::timeout;
 
@@ -39,6 +40,7 @@ pub(super) fn wrong_state(link: &Link) -> Status {
 struct Seen {
     revision: i64,
     fence: Option<Reliance>,
+    standing: Standing,
 }
 
 impl Etcd {
@@ -65,6 +67,7 @@ impl Etcd {
             Ok(Seen {
                 revision: self.revision_of_etcd(&etcd).await?,
                 fence: fence::reliance(&etcd.inside).await?,
+                standing: standing(&etcd.inside, etcd.id).await?,
             })
         };
         match timeout(CALL_LIMIT, look).await.unwrap_or(Err(Status::TIMED_OUT)) {
@@ -79,22 +82,45 @@ impl Etcd {
     async fn discard(&self, link: &Link, force: bool) -> Result<(), Status> {
         let known = if link.phase == Phase::Following { self.revision() } else { link.reached };
         match self.look_at_etcd(force).await? {
-            Some(Seen { fence: Some(_), .. }) if link.phase == Phase::Restored => Err(refusal(
-                "etcd is fenced; run `bramah etcd unfence` first, or leave out --discard to keep the data of the cell",
-            )),
+            Some(Seen { fence: Some(_), standing, .. })
+                if link.phase == Phase::Restored && standing.is_own() =>
+            {
+                Err(refusal(
+                    "etcd is fenced; run `bramah etcd unfence` first, or leave out --discard to keep the data of the cell",
+                ))
+            }
             Some(Seen { revision, .. }) if revision < known && !force => Err(refusal(format_args!(
                 "etcd is at revision {revision}, so only the cell has those up to {known}; save a backup, and give --force to drop them"
             ))),
+            // The original of a restored cell may still need its user, and a fence needs its owner.
+            Some(Seen { fence: None, .. }) if link.phase != Phase::Restored => {
+                clean_up(&self.connections().await?.inside, link.id).await?;
+                self.enter(link.turn, Phase::Discarded, "").await
+            }
             _ => self.enter(link.turn, Phase::Discarded, "").await,
         }
     }
 
     async fn keep(&self, link: &Link, force: bool) -> Result<(), Status> {
         let is_restored = link.phase == Phase::Restored;
-        match self.look_at_etcd(force).await? {
-            Some(Seen { fence: None, .. }) => {
-                let unfenced = "etcd runs without a fence, so both sides would accept writes; stop it first";
-                return Err(refusal(if is_restored { unfenced } else { KEEP_UNFENCED }));
+        let seen = self.look_at_etcd(force).await?;
+        // A restored cell may not know its later locks.
+        if let Some(ttl) = seen.as_ref().and_then(|it| i64::try_from(it.fence.as_ref()?.lock_ttl).ok()) {
+            self.take_step(link.turn, MoveStep::SetLockTtl(ttl)).await?;
+        }
+        match seen {
+            Some(Seen { standing: Standing::Foreign, .. }) => {
+                return Err(refusal(
+                    "another cell has switched from this etcd; run `bramah etcd finish --discard`",
+                ));
+            }
+            Some(Seen { standing: Standing::Abandoned, .. }) if !is_restored => {
+                return Err(refusal(KEEP_UNFENCED));
+            }
+            Some(Seen { standing: Standing::Open | Standing::Abandoned, .. }) => {
+                return Err(refusal(
+                    "etcd runs without a fence, or its fence is being lifted, so both sides would accept writes; stop it first",
+                ));
             }
             Some(Seen { revision, .. }) if is_restored && revision > link.reached && !force => {
                 return Err(refusal(format_args!(
@@ -102,15 +128,11 @@ impl Etcd {
                     link.reached
                 )));
             }
-            Some(Seen { fence: Some(recorded), .. }) => {
-                // A restored cell may not know its later locks.
-                if let Ok(ttl) = i64::try_from(recorded.lock_ttl) {
-                    self.take_step(link.turn, MoveStep::SetLockTtl(ttl)).await?;
-                }
+            Some(Seen { standing: Standing::Closed(known), .. }) => {
                 let finished = Reliance { lock_ttl: Reliance::UNBOUNDED, ..Reliance::default() };
-                fence::confirm(&self.connections().await?.inside, &finished).await?;
+                fence::extend(&self.connections().await?.inside, &known, &finished).await?;
             }
-            None => {}
+            Some(Seen { standing: Standing::Blocked, .. }) | None => {}
         }
         self.take_step(link.turn, MoveStep::End).await
     }

@@ -3,10 +3,7 @@
 //! etcd's fence refuses the keys of a replica that has missed a switch. It does not cover leases in all versions of etcd, so the answer
 //! to such a call counts only if the cell confirms afterwards that no switch has begun.
 
-use std::time::Duration;
-
-use bramah_cell::internal::Backoff;
-use bramah_etcd::methods::{COMPACT, LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, RANGE, TXN, Typed};
+use bramah_etcd::methods::{COMPACT, LEASE_GRANT, LEASE_REVOKE, RANGE, TXN, Typed};
 use bramah_etcd::moving::{Failed, Upstream};
 use bramah_etcd::{Code, Method, Status, pb};
 use bramah_machine::State;
@@ -15,17 +12,15 @@ use bramah_machine::keyspace::{
     Applied, Branches, Error, KeyRange, Operation, Query, Reading, Reply, Step, Txn,
 };
 use prost::Message;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::keep_alives::KEEP_ALIVE_LIMIT;
 use super::messages;
+use super::passage::Passage;
 use super::record::PATIENCE;
 use crate::admission::Charge;
 use crate::etcd::audit::Audited;
 use crate::etcd::door::MOVING;
 use crate::etcd::service::{Etcd, Handler};
-use crate::etcd::writer::CALL_LIMIT;
-use crate::front::LOOK_EVERY;
 
 const LONG_BYTES: u64 = 256 << 10;
 
@@ -33,32 +28,6 @@ const FROZEN_AUTH: Status = Status::of(
     Code::FailedPrecondition,
     "etcdserver: users and roles cannot be changed before `bramah etcd finish`",
 );
-
-/// The state of one call across its tries.
-struct Passage {
-    deadline: Instant,
-    /// etcd may have done it for a lease already.
-    is_repeated: bool,
-    /// After this time, a keep-alive is tried at the next member of etcd. It doubles, in case all are slow.
-    keep_alive_limit: Duration,
-}
-
-impl Passage {
-    fn new() -> Passage {
-        Passage {
-            deadline: Instant::now() + CALL_LIMIT,
-            is_repeated: false,
-            keep_alive_limit: KEEP_ALIVE_LIMIT,
-        }
-    }
-}
-
-fn unavailable(why: impl std::fmt::Display) -> Status {
-    Status::new(
-        Code::Unavailable,
-        format_args!("etcdserver: the cell cannot pass the call on to etcd: {why}"),
-    )
-}
 
 impl Etcd {
     /// Whether calls go to etcd, as far as this replica knows.
@@ -72,7 +41,6 @@ impl Etcd {
         call: (Typed<Q, R>, &Q),
         passage: &mut Passage,
     ) -> Result<Option<R>, Status> {
-        let mut backoff = Backoff::up_to(LOOK_EVERY);
         while let Some(link) = self.link().filter(|link| link.phase.is_at_etcd()) {
             let why = match self.try_at_etcd(&link, call, passage).await {
                 Ok(response) => return Ok(Some(response)),
@@ -82,15 +50,7 @@ impl Etcd {
                 }
                 Err(Failed::NotDone(why) | Failed::Unknown(why)) => why,
             };
-            tokio::select! {
-                biased;
-                () = self.until_turn_ends(link.turn) => {}
-                () = sleep(backoff.fail()) => {}
-            }
-            if Instant::now() >= passage.deadline {
-                self.linked.reread(PATIENCE);
-                return Err(if passage.is_repeated { Status::TIMED_OUT } else { unavailable(why) });
-            }
+            self.pause(&link, passage, why).await?;
         }
         Ok(None)
     }
@@ -108,20 +68,17 @@ impl Etcd {
         if link.phase.is_switching() {
             return Err(Failed::NotDone(held));
         }
-        let etcd = self.linked.to(&link.addresses).await.map_err(Failed::NotDone)?;
+        let etcd = self.linked.to(link.id, &link.addresses).await.map_err(Failed::NotDone)?;
         let client = tokio::select! {
             biased;
             client = timeout_at(passage.deadline, etcd.outside.client()) => client.unwrap_or(Err(Status::TIMED_OUT)),
             () = self.until_turn_ends(link.turn) => Err(held),
         };
-        let mut limit = passage.deadline.saturating_duration_since(Instant::now());
-        if call.0.0 == Method::LeaseKeepAlive {
-            limit = limit.min(passage.keep_alive_limit);
-        }
+        let is_read = matches!(call.0.0, Method::Range | Method::LeaseTimeToLive | Method::LeaseLeases);
+        let (began, limit) =
+            (Instant::now(), if is_read { passage.limit_for_member() } else { passage.time_left() });
         let result = etcd.outside.attempt(&client.map_err(Failed::NotDone)?, call, limit).await;
-        if matches!(result, Err(Failed::Unknown(_))) {
-            passage.keep_alive_limit = (2 * passage.keep_alive_limit).min(CALL_LIMIT);
-        }
+        passage.note_wait(began);
         if !is_fenced && !matches!(result, Err(Failed::NotDone(_))) {
             let confirmed = self.confirm_turn(link.turn).await;
             passage.is_repeated |=
@@ -211,9 +168,6 @@ impl Etcd {
             Operation::Revoke(id) => {
                 self.pass_on_call((LEASE_REVOKE, &pb::LeaseId { id }), passage).await?.map(done)
             }
-            Operation::Renew(id) => {
-                self.pass_on_call((LEASE_KEEP_ALIVE, &pb::LeaseId { id }), passage).await?.map(leased)
-            }
             _ => return Err(Error::Importing.into()),
         })
     }
@@ -240,11 +194,7 @@ impl Handler {
             _ => {}
         }
         let mut passage = Passage::new();
-        let result = tokio::select! {
-            biased;
-            result = self.write_in_charge(&operation, &mut passage) => result,
-            renewed = self.pass_switch(&operation) => Ok(renewed),
-        };
+        let result = self.write_in_charge(&operation, &mut passage).await;
         let reply = match (&operation, &result) {
             (_, Err(status)) if *status == Error::Importing.into() => return Err(MOVING),
             _ if !passage.is_repeated => return result,
@@ -263,8 +213,16 @@ impl Handler {
     async fn write_in_charge(&self, operation: &Operation, passage: &mut Passage) -> Result<Applied, Status> {
         let etcd = &self.etcd;
         loop {
-            match etcd.link() {
-                Some(link) if link.phase.is_at_etcd() => {
+            match (etcd.link(), operation) {
+                (Some(link), &Operation::Renew(id))
+                    if link.phase.is_at_etcd() || link.phase.is_switching() =>
+                {
+                    self.permit(|access| operation.permit(&access)).await?;
+                    if let Some(applied) = etcd.renew_at_etcd(&link, id, passage).await? {
+                        return Ok(applied);
+                    }
+                }
+                (Some(link), _) if link.phase.is_at_etcd() => {
                     // etcd sees only the identity of the cell.
                     self.permit(|access| operation.permit(&access)).await?;
                     let _memory = self.reserve_response(operation).await?;
@@ -280,10 +238,10 @@ impl Handler {
                     }
                     return Ok(applied);
                 }
-                Some(link) if matches!(link.phase, Phase::Draining | Phase::Returning) => {
+                (Some(link), _) if matches!(link.phase, Phase::Draining | Phase::Returning) => {
                     etcd.outwait(&link, passage).await?
                 }
-                link => {
+                (link, _) => {
                     self.announce_lock(operation, passage.deadline).await?;
                     match self.write_here(operation.clone()).await {
                         // A switch has overtaken it, or this replica did not know the lease of the lock yet.

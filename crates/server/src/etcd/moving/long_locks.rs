@@ -3,6 +3,7 @@
 //! The standby may never get the lock itself, and `bramah etcd unfence` must still wait for it.
 
 use bramah_cell::internal::Backoff;
+use bramah_etcd::moving::Standing;
 use bramah_etcd::moving::fence::{self, Reliance};
 use bramah_etcd::{Code, Status};
 use bramah_machine::State;
@@ -65,9 +66,14 @@ impl Etcd {
 
     async fn record_lock_ttl(&self, turn: u64, ttl: i64) -> Result<(), Status> {
         let reliance = Reliance { lock_ttl: ttl.unsigned_abs(), ..Reliance::default() };
-        match fence::confirm(&self.connections().await?.inside, &reliance).await? {
-            true => self.take_step(turn, MoveStep::SetLockTtl(ttl)).await,
-            false => Err(refusal("etcd has no fence")),
+        match self.check_fence().await? {
+            Standing::Closed(known) => {
+                fence::extend(&self.connections().await?.inside, &known, &reliance).await?
+            }
+            // `bramah etcd unfence` does not open this etcd.
+            Standing::Blocked => {}
+            _ => return Err(refusal("etcd has no fence")),
         }
+        self.take_step(turn, MoveStep::SetLockTtl(ttl)).await
     }
 }

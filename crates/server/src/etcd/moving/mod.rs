@@ -6,11 +6,13 @@
 mod messages;
 mod record;
 mod members;
+mod leases;
+mod fence_checks;
 mod long_locks;
+mod passage;
 mod keep_alives;
 mod comparison;
 mod forward;
-mod leases;
 mod copy;
 mod standby;
 mod steps;

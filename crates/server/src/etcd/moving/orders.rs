@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use bramah_cell::internal::until_state;
 use bramah_etcd::Status;
 use bramah_etcd::methods::{ALARM, MEMBER_LIST, USER_LIST};
-use bramah_etcd::moving::{Order, advertised, direct_clients, fence};
+use bramah_etcd::moving::{CellUser, Order, advertised, direct_clients, fence};
 use bramah_etcd::pb;
 use bramah_machine::State;
 use bramah_machine::internal::LAPSE_VERSION;
@@ -74,7 +74,8 @@ impl Etcd {
     async fn begin_move(&self, addresses: Vec<String>) -> Result<(), Status> {
         check_addresses(&addresses)?;
         self.linked.forget();
-        let etcd = self.linked.to(&addresses).await?;
+        let id = rand::random();
+        let etcd = self.linked.to(id, &addresses).await?;
         let unusable = |status: Status| match status.code {
             bramah_etcd::Code::Unimplemented => {
                 refusal("the source has no Auth, which the fence needs; use `bramah etcd import`")
@@ -98,12 +99,14 @@ impl Etcd {
             "these are the addresses of the cell itself"
         } else if has(fence::NAME) || fence::reliance(&etcd.outside).await?.is_some() {
             "etcd has the fence of another move; lift it with `bramah etcd unfence`"
+        } else if users.iter().any(|user| CellUser::move_of(user).is_some()) {
+            "another cell has switched from this etcd; run `bramah etcd finish --discard` there, or `bramah etcd unfence` if it is gone"
         } else if !etcd.outside.call(ALARM, &pb::AlarmRequest::default()).await?.alarms.is_empty() {
             "etcd has an alarm; see `etcdctl alarm list`"
         } else if has(ROOT) && etcd.root_password().is_none() && etcd.outside.is_oldest_version().await? {
             "etcd 3.4 can get the password of root back only in plain text; let the replicas sign in as root"
         } else {
-            return self.take_step(rand::random(), MoveStep::Begin { addresses, advertised, cluster }).await;
+            return self.take_step(id, MoveStep::Begin { addresses, advertised, cluster }).await;
         };
         Err(refusal(obstacle))
     }
@@ -118,7 +121,7 @@ impl Etcd {
         self.update_members().await?;
         self.barrier().await?;
         let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
-        etcd.fence_password()?;
+        etcd.cell_user()?;
         if !fence::has_auth(&etcd.outside, &auth, link.auth_revision).await? {
             return Err(refusal(
                 "users or roles were changed in etcd; run `bramah etcd finish --discard`, and follow again",

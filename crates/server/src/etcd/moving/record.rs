@@ -73,12 +73,13 @@ impl Etcd {
     }
 
     pub(super) async fn connections(&self) -> Result<Arc<Connections>, Status> {
-        self.linked.to(&self.link().ok_or(OVERTAKEN)?.addresses).await
+        let link = self.link().ok_or(OVERTAKEN)?;
+        self.linked.to(link.id, &link.addresses).await
     }
 
     /// The same, with the password of the fence, which an operator may have added since the files were read.
     pub(super) async fn fencing_connections(&self) -> Result<Arc<Connections>, Status> {
-        if self.connections().await?.fence_password().is_err() {
+        if self.connections().await?.cell_user().is_err() {
             self.linked.reread(Duration::ZERO);
         }
         self.connections().await

@@ -5,8 +5,7 @@ use std::convert::Infallible;
 
 use bramah_cell::internal::until_state;
 use bramah_etcd::methods::{COMPACT, LEASE_GRANT, LEASE_REVOKE, TXN};
-use bramah_etcd::moving::fence::{self, unless};
-use bramah_etcd::moving::{Failed, Upstream};
+use bramah_etcd::moving::{Failed, Standing, Upstream, unless};
 use bramah_etcd::{Status, pb};
 use bramah_machine::internal::moving::{Change, Link, MAX_CHANGES, Phase, condensed};
 use bramah_machine::keyspace::{
@@ -16,6 +15,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, timeout};
 
 use super::comparison::has_same_revision;
+use super::fence_checks::LOST_FENCE;
 use super::leases::{self, AT_ONCE, LEASE_PAUSE};
 use super::messages;
 use super::record::{OVERTAKEN, PATIENCE, Worked};
@@ -32,7 +32,7 @@ enum Stop {
     Interrupted(Status),
     /// etcd is no standby any more, for this reason.
     Ended(String),
-    /// etcd accepts the writes of others again.
+    /// An operator has given the cell up.
     Unfenced,
 }
 
@@ -173,7 +173,11 @@ impl Etcd {
 
 impl Standby<'_> {
     async fn check_fence(&self) -> Result<(), Stop> {
-        if fence::confirm(self.etcd, &self.cell.reliance()).await? { Ok(()) } else { Err(Stop::Unfenced) }
+        match self.cell.check_fence().await? {
+            Standing::Closed(_) => Ok(()),
+            Standing::Open | Standing::Blocked => Err(Stop::Ended(LOST_FENCE.to_owned())),
+            Standing::Abandoned | Standing::Foreign => Err(Stop::Unfenced),
+        }
     }
 
     async fn write(&mut self, guard: Compare, changes: Vec<Change>, keyspace: &Keyspace) -> Result<(), Stop> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bramah_cell::internal::{Backoff, until_state, while_leading};
 use bramah_etcd::Status;
-use bramah_etcd::moving::fence;
+use bramah_etcd::moving::{Standing, fence, is_prepared, standing};
 use bramah_machine::internal::moving::{Link, MoveStep, Phase};
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{Command, Identity, Request, State};
@@ -23,6 +23,8 @@ const SWITCH_LIMIT: Duration = Duration::from_secs(4);
 
 const UNFENCED: &str =
     "no fence keeps out a certificate for the name root; give the replicas another one, and a password";
+
+const TAKEN: &str = "the fence was lifted meanwhile, or belongs to another cell";
 
 const RETURNING: &str = "the keyspace is closed until the restarted cell has seen that etcd is still fenced, or until `bramah etcd finish`";
 
@@ -139,6 +141,9 @@ impl Etcd {
     /// Does all that calls need not wait for.
     async fn prepare(&self, turn: u64) -> Result<(), Status> {
         let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
+        if !standing(&etcd.inside, etcd.id).await?.is_own() {
+            return self.enter(turn, Phase::Opening, TAKEN).await;
+        }
         // None may be about to expire. An id may also have been granted again, with another time to live.
         let renewed = leases::renew(&etcd.inside, &Vec::from_iter(leases::ids(&etcd.inside).await?)).await?;
         let ours = self.linked_keyspace()?.1.leases().clone();
@@ -148,22 +153,26 @@ impl Etcd {
         let reliance = self.first_reliance().await?;
         // Last, because a change of Auth makes etcd put off the revocation of an expired lease.
         self.confirm_turn(turn).await?;
-        fence::prepare(&etcd.inside, &auth, etcd.fence_password()?, &reliance).await?;
+        fence::prepare(&etcd.inside, &auth, etcd.cell_user()?, &reliance).await?;
         self.take_step(turn, MoveStep::SetLockTtl(reliance.lock_ttl as i64)).await?;
         self.enter(turn, Phase::Switching, "").await
     }
 
     async fn take_over(&self, turn: u64) -> Result<(), Status> {
         let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
+        // The cell may have been down since it prepared the fence.
+        if !is_prepared(&etcd.inside, etcd.id).await? {
+            return self.enter(turn, Phase::Opening, TAKEN).await;
+        }
         self.confirm_turn(turn).await?;
         let is_open = planted::is(Bug::SwitchUnfenced);
         if !is_open {
-            fence::close(&etcd.inside, &auth, etcd.fence_password()?).await?;
+            fence::close(&etcd.inside, &auth, etcd.cell_user()?).await?;
         }
-        let (is_closed, revision) =
-            tokio::try_join!(fence::keeps_out(&etcd.outside), self.revision_of_etcd(&etcd))?;
-        if !is_closed && !is_open {
-            return self.enter(turn, Phase::Opening, UNFENCED).await;
+        let (standing, revision) =
+            tokio::try_join!(biased; standing(&etcd.inside, etcd.id), self.revision_of_etcd(&etcd))?;
+        if !matches!(standing, Standing::Closed(_)) && !is_open {
+            return self.enter(turn, Phase::Opening, if standing.is_own() { UNFENCED } else { TAKEN }).await;
         }
         let behind = |_| refusal("the copy did not get the last writes in time");
         timeout(CALL_LIMIT / 2, self.until_revision(revision)).await.map_err(behind)?;
@@ -176,34 +185,16 @@ impl Etcd {
         .await
     }
 
-    async fn has_fence(&self) -> Result<bool, Status> {
-        self.linked.reread(CALL_LIMIT);
-        let etcd = self.connections().await?;
-        self.revision_of_etcd(&etcd).await?;
-        fence::confirm(&etcd.inside, &self.reliance()).await
-    }
-
-    async fn return_from_restart(&self, link: &Link) -> Result<(), Status> {
-        match self.has_fence().await? {
-            true if link.why.is_empty() => self.enter(link.turn, Phase::Leading, "").await,
-            true => self.enter(link.turn, Phase::Alone, &link.why).await,
-            false => self.enter(link.turn, Phase::Unfenced, "").await,
-        }
-    }
-
-    /// The fence matters without a standby too. These calls also tell `bramah etcd unfence` that the cell runs.
-    async fn watch_fence(&self, turn: u64) -> Result<(), Status> {
-        while self.has_fence().await != Ok(false) {
-            sleep(leases::LEASE_PAUSE).await;
-        }
-        self.enter(turn, Phase::Unfenced, "").await
-    }
-
     async fn open(&self, link: &Link) -> Result<(), Status> {
         let etcd = self.connections().await?;
-        fence::lift(&etcd.inside, etcd.root_password(), || self.confirm_turn(link.turn)).await?;
-        self.take_step(link.turn, MoveStep::SetAuthRevision(fence::auth_revision(&etcd.inside).await?))
-            .await?;
+        let (inside, standing) = (&etcd.inside, standing(&etcd.inside, link.id).await?);
+        if !matches!(standing, Standing::Foreign) {
+            fence::lift(inside, etcd.root_password(), || self.confirm_turn(link.turn)).await?;
+        }
+        // Otherwise users may have changed, so the next switch must refuse.
+        if standing.is_own() {
+            self.take_step(link.turn, MoveStep::SetAuthRevision(fence::auth_revision(inside).await?)).await?;
+        }
         self.enter(link.turn, Phase::Following, &link.why).await
     }
 }

@@ -10,6 +10,7 @@ mod regions;
 mod moving;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -100,6 +101,11 @@ impl Storm {
 
     fn replicas_of(&self, cell: &str) -> impl Iterator<Item = &Replica> {
         self.replicas.iter().filter(move |replica| replica.cell_name == cell)
+    }
+
+    fn indexes_of(&self, cell: &str) -> Range<usize> {
+        let first = self.replicas.iter().take_while(|replica| replica.cell_name != cell).count();
+        first..first + self.replicas_of(cell).count()
     }
 
     fn newest_of(&self, cell: &str) -> Option<Cell> {

@@ -21,10 +21,15 @@ const FENCE_PASSWORD: &str = "simulated";
 
 const PAUSE: Duration = Duration::from_millis(700);
 
+/// The etcd at these addresses, as an operator reaches it.
+pub(in crate::storm) fn through_fence(application: &Application, etcd: Vec<String>) -> Upstream {
+    let login = Some((fence::NAME.to_owned(), FENCE_PASSWORD.to_owned()));
+    Upstream::new(Arc::clone(&application.transport), etcd, vec![login])
+}
+
 /// Runs until the end. `etcd` has the addresses of the other side.
 pub(in crate::storm) async fn take_longer_locks(application: Application, etcd: Vec<String>) {
-    let login = Some((fence::NAME.to_owned(), FENCE_PASSWORD.to_owned()));
-    let etcd = Upstream::new(Arc::clone(&application.transport), etcd, vec![login]);
+    let etcd = through_fence(&application, etcd);
     let (mut connection, mut ttl) = (Connection::new(&application, 1), FIRST_TTL);
     while !application.stopping.load(Ordering::Relaxed) {
         // After a failure the lease stays, and nobody contends for its lock.

@@ -6,7 +6,6 @@ mod clients;
 mod operator;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use bramah_machine::mirror::Mirror;
 use bramah_machine::{Kind, Path, State};
@@ -314,11 +313,6 @@ impl Storm {
     fn mirrors_are(&self, holds: impl Fn(&Mirror) -> bool) -> bool {
         let newest = self.newest_of(self.regions.roles[1]);
         newest.is_some_and(|cell| cell.read(|state| state.mirrors().filter(|it| holds(it)).count() == 2))
-    }
-
-    fn indexes_of(&self, cell: &str) -> Range<usize> {
-        let first = self.replicas.iter().take_while(|replica| replica.cell_name != cell).count();
-        first..first + self.replicas_of(cell).count()
     }
 
     fn counter_in(&self, cell: &str) -> u64 {

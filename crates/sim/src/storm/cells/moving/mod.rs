@@ -3,6 +3,8 @@
 //! An operator switches back and forth while the clients of the keyspace use the cell, and one keeps writing to etcd. All their calls
 //! must fit one history.
 
+mod endings;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -20,6 +22,7 @@ use tokio::time::{sleep, timeout};
 use super::{NORTH, WEST, pause};
 use crate::check::keyspace::{Request, Step};
 use crate::storm::application::Application;
+use crate::storm::disk::HostDisk;
 use crate::storm::keyspace::{self, ALL_KEYS, Connection};
 use crate::storm::timeline::Kind;
 use crate::storm::{CONVERGENCE_LIMIT_MS, Fault, Plan, Replica, Report, START_UP_MS, Storm, report};
@@ -44,6 +47,7 @@ impl Storm {
         let (addresses, totals) = (storm.addresses_of(ETCD), Keyspace::default().totals());
         let (_, follows) = storm.start_in(CELL, |application| follow(application, addresses, totals));
         storm.wait_for_clients(&[follows], "the cell did not follow");
+        let early_disks = storm.replicas_of(ETCD).map(|it| it.disk.copy()).collect();
 
         // Short leases and compactions may end the standby, and then nothing is switched any more.
         let is_rough = storm.random.random_ratio(1, 3);
@@ -68,7 +72,7 @@ impl Storm {
         storm.wait_for_clients(&clients, "not all clients ended");
         storm.wait_until(CONVERGENCE_LIMIT_MS, |it| it.difference_of_sides().is_none());
         storm.fired.insert("switches", operator.switches.load(Relaxed));
-        storm.check_move()
+        storm.check_move(early_disks)
     }
 
     /// Stops all replicas of the cell that moves, so that it has to look at the fence again.
@@ -100,12 +104,13 @@ impl Storm {
             .then(|| format!("the cell has {ours:?}, and etcd {theirs:?}: {link:?}"))
     }
 
-    fn check_move(mut self) -> Report {
+    fn check_move(mut self, early_disks: Vec<HostDisk>) -> Report {
         self.sample_states();
         let difference = self.difference_of_sides();
         let mut checks = Vec::from(self.journal.check(report::lease_rules(&self)));
         checks.extend([CELL, ETCD].map(|cell| self.take_digests(cell)));
         let found = checks.into_iter().flat_map(|check| check.anomalies).chain(difference);
+        self.end_move(early_disks);
         let anomalies = self.watch.anomalies().into_iter().chain(found).collect();
         report::of_history(&self, self.recorder.history(), anomalies)
     }

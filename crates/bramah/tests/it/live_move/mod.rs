@@ -1,5 +1,7 @@
 //! `bramah etcd follow`, `switch` and `finish`. A second cell stands in for etcd; `cargo xtask conformance` uses the real one.
 
+mod lost_fence;
+
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -41,13 +43,16 @@ fn following() -> (ProcessCell, ProcessCell) {
     following_after(|_| {})
 }
 
-fn following_after(prepare: impl FnOnce(&ProcessCell)) -> (ProcessCell, ProcessCell) {
+fn cell_with_credentials() -> ProcessCell {
     let folder = tempfile::tempdir().unwrap();
     let credentials = folder.path().join("credentials");
     std::fs::create_dir_all(credentials.join("_etcd")).unwrap();
     std::fs::write(credentials.join("_etcd/fence-password"), "secret\n").unwrap();
-    let cell = ProcessCell::spawn(folder, 1, 1, &["--mirror-credentials", credentials.to_str().unwrap()]);
-    let etcd = ProcessCell::start(1);
+    ProcessCell::spawn(folder, 1, 1, &["--mirror-credentials", credentials.to_str().unwrap()])
+}
+
+fn following_after(prepare: impl FnOnce(&ProcessCell)) -> (ProcessCell, ProcessCell) {
+    let (cell, etcd) = (cell_with_credentials(), ProcessCell::start(1));
     cell.wait_for_leader();
     [&etcd, &cell].into_iter().for_each(await_keyspace);
     put(&etcd, "old", 0).unwrap();
@@ -99,6 +104,19 @@ fn unfence(etcd: &ProcessCell, cell: &ProcessCell, flags: &[&str]) -> Command {
 
 fn begin_switch_back(cell: &ProcessCell) -> Replica {
     Replica::spawn(&mut bramah(&["etcd", "switch", "--back", "--addresses", &cell.layout.addresses()]))
+}
+
+fn start_again(cell: &mut ProcessCell) {
+    let mut server = cell.layout.server(1, &cell.folder.path().join("replica-1"));
+    cell.replicas
+        .push(Replica::spawn(server.arg("--mirror-credentials").arg(cell.folder.path().join("credentials"))));
+    cell.wait_for_leader();
+}
+
+fn replace_by_empty(etcd: &mut ProcessCell) {
+    etcd.replicas.remove(0).kill();
+    etcd.replicas.push(Replica::spawn(&mut etcd.layout.server(1, &etcd.folder.path().join("empty"))));
+    etcd.wait_for_leader();
 }
 
 fn save_backup(cell: &ProcessCell) {
@@ -308,10 +326,7 @@ fn a_cell_that_restarts_while_it_is_in_charge_waits_for_etcd_or_for_the_operator
     drop(etcd);
     put(&cell, "without a standby", 0).unwrap();
     cell.replicas.remove(0).kill();
-    let mut server = cell.layout.server(1, &cell.folder.path().join("replica-1"));
-    cell.replicas
-        .push(Replica::spawn(server.arg("--mirror-credentials").arg(cell.folder.path().join("credentials"))));
-    cell.wait_for_leader();
+    start_again(&mut cell);
     assert_eq!(look_until(|| move_of(&cell), |it| it["state"] != "leading")["state"], "returning");
     cell.json(&["etcd", "finish", "--force"]);
     assert_eq!(put(&cell, "goes on", 0), Ok(4));
@@ -394,9 +409,7 @@ fn a_copy_of_an_etcd_that_has_lost_its_past_grants_no_lock() {
     let (mut etcd, cell) = following();
     put(&cell, "only in the copy", 0).unwrap();
     assert_eq!(look_until(|| cell.json(&["etcd", "status"])["revision"].take(), |it| *it == 3), 3);
-    etcd.replicas.remove(0).kill();
-    etcd.replicas.push(Replica::spawn(&mut etcd.layout.server(1, &etcd.folder.path().join("empty"))));
-    etcd.wait_for_leader();
+    replace_by_empty(&mut etcd);
     await_keyspace(&etcd);
     grant(&etcd, 7, 600);
     put(&etcd, "lock/7", 7).unwrap();
@@ -497,6 +510,28 @@ fn the_cell_learns_the_new_address_of_a_member_of_etcd() {
 }
 
 #[test]
+fn the_lag_of_a_full_copy_grows() {
+    let (etcd, cell) = following();
+    cell.json(&["quota", "set", "/", "--bytes", "64KiB"]);
+    let large = pb::PutRequest { key: "large".into(), value: vec![0; 100_000].into(), ..Default::default() };
+    for lag in [1, 2] {
+        call(&etcd, methods::PUT, large.clone()).unwrap();
+        assert_eq!(look_until(|| move_of(&cell)["lag"].take(), |it| *it == lag), lag);
+    }
+}
+
+#[test]
+fn the_user_of_the_cell_stays_in_etcd_until_the_copy_is_discarded() {
+    let (etcd, cell) = following();
+    let users = || call(&etcd, methods::USER_LIST, pb::Empty {}).unwrap().users;
+    cell.json(&["etcd", "switch", "--force"]);
+    cell.json(&["etcd", "switch", "--back"]);
+    assert!(matches!(&users()[..], [name] if name.starts_with("bramah-cell-")), "{:?}", users());
+    cell.json(&["etcd", "finish", "--discard"]);
+    assert!(users().is_empty());
+}
+
+#[test]
 fn a_standby_that_is_full_is_reported() {
     let (etcd, cell) = following();
     cell.json(&["etcd", "switch", "--force"]);
@@ -508,14 +543,16 @@ fn a_standby_that_is_full_is_reported() {
 }
 
 #[test]
-fn a_keep_alive_leaves_a_member_of_etcd_that_hangs() {
+fn keep_alives_and_reads_leave_a_member_of_etcd_that_hangs() {
     let (etcd, cell) = (ProcessCell::start(3), ProcessCell::start(1));
     [&etcd, &cell].into_iter().for_each(await_keyspace);
     let follower = etcd.wait_for_leader() % 3;
     let addresses = etcd.layout.addresses();
     cell.json(&["etcd", "follow", "--from", addresses.split(',').nth(follower).unwrap()]);
     grant(&cell, 7, 600);
+    keep_alive(&cell, 7).unwrap();
     etcd.replicas[follower].signal(Signal::STOP);
+    call(&cell, methods::RANGE, Upstream::any_read()).unwrap();
     assert_eq!(keep_alive(&cell, 7), Ok(600));
 }
 

@@ -1,0 +1,65 @@
+//! The tries of one call that is passed on to etcd.
+
+use std::time::Duration;
+
+use bramah_cell::internal::Backoff;
+use bramah_etcd::{Code, Status};
+use bramah_machine::internal::moving::Link;
+use tokio::time::{Instant, timeout};
+
+use super::record::PATIENCE;
+use crate::etcd::service::Etcd;
+use crate::etcd::writer::CALL_LIMIT;
+use crate::front::LOOK_EVERY;
+
+/// How long a read or a keep-alive first waits for one member of etcd, so that one that hangs costs no lease of a few seconds.
+const MEMBER_LIMIT: Duration = Duration::from_secs(1);
+
+pub(super) struct Passage {
+    pub(super) deadline: Instant,
+    /// etcd may have done it for a lease already.
+    pub(super) is_repeated: bool,
+    member_limit: Duration,
+    backoff: Backoff,
+}
+
+impl Passage {
+    pub(super) fn new() -> Passage {
+        let (deadline, backoff) = (Instant::now() + CALL_LIMIT, Backoff::up_to(LOOK_EVERY));
+        Passage { deadline, is_repeated: false, member_limit: MEMBER_LIMIT, backoff }
+    }
+
+    pub(super) fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// After this time, a call that can be repeated is tried at the next member.
+    pub(super) fn limit_for_member(&self) -> Duration {
+        self.member_limit.min(self.time_left())
+    }
+
+    /// The next member gets twice as long, in case all are slow.
+    pub(super) fn note_wait(&mut self, began: Instant) {
+        self.member_limit = self.member_limit.max(2 * began.elapsed());
+    }
+}
+
+impl Etcd {
+    /// Waits before the next try, and fails if no time is left for one.
+    pub(super) async fn pause(&self, link: &Link, passage: &mut Passage, why: Status) -> Result<(), Status> {
+        if timeout(passage.backoff.fail(), self.until_turn_ends(link.turn)).await.is_ok() {
+            passage.backoff.reset();
+        }
+        if Instant::now() < passage.deadline {
+            return Ok(());
+        }
+        self.linked.reread(PATIENCE);
+        Err(match passage.is_repeated {
+            true => Status::TIMED_OUT,
+            false => Status::new(
+                Code::Unavailable,
+                format_args!("etcdserver: the cell cannot pass the call on to etcd: {why}"),
+            ),
+        })
+    }
+}
