@@ -80,9 +80,18 @@ pub fn is_denial(status: &Status) -> bool {
     matches!(status.code, Code::PermissionDenied | Code::Unauthenticated)
         || *status == Error::UserEmpty.into()
         || *status == Status::AUTH_FAILED
-        || ["revision of auth store is old", "revision in header is old"]
-            .iter()
-            .any(|text| status.message.ends_with(text))
+        || is_outdated(status)
+}
+
+fn is_outdated(status: &Status) -> bool {
+    ["revision of auth store is old", "revision in header is old"]
+        .iter()
+        .any(|text| status.message.ends_with(text))
+}
+
+/// Unlike a JWT, etcd's default token outlives a change of Auth, which fails only the calls that it overtakes.
+fn is_simple(token: &str) -> bool {
+    token.split_once('.').is_some_and(|(_, index)| index.parse::<u64>().is_ok())
 }
 
 /// Success, also if this error says that the change was made before.
@@ -141,8 +150,10 @@ impl Upstream {
     async fn connect_to_any(&self, current: &mut Current) -> Result<Arc<Client>, Status> {
         let mut failure = SILENT;
         for _ in 0..self.addresses.len() {
-            let client;
-            (current.member, client) = self.first_to_answer(current.member).await?;
+            // An etcd that was down may return without its past, and would leave calls with this token unanswered.
+            let (member, client) =
+                self.first_to_answer(current.member).await.inspect_err(|_| current.token = None)?;
+            current.member = member;
             let signed_in = match &mut current.token {
                 Some(token) => client.with_token(token),
                 None if current.is_anonymous => Ok(client),
@@ -240,6 +251,9 @@ impl Upstream {
 
     /// Gives up a connection on which a call has failed so, if that may be its fault.
     pub fn failed(&self, client: &Arc<Client>, status: Status) -> Failed {
+        if is_outdated(&status) && client.token.as_ref().is_some_and(|it| it.to_str().is_ok_and(is_simple)) {
+            return Failed::NotDone(status);
+        }
         let is_denied = is_denial(&status);
         if !is_denied && !matches!(status.code, Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
         {
@@ -346,5 +360,31 @@ impl Upstream {
     /// Whether it is etcd 3.4, which cannot set the hash of a password.
     pub async fn is_oldest_version(&self) -> Result<bool, Status> {
         Ok(self.call(STATUS, &pb::Empty {}).await?.version.starts_with("3.4."))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bramah_wire::transport::Tcp;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_change_of_auth_costs_a_sign_in_only_with_a_jwt() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let connection = Client::connect(&Tcp, &address).await.unwrap();
+        let etcd = Upstream::new(Arc::new(Tcp), vec![address], Vec::new());
+        for (token, is_kept) in [("sOmEtExT.17", true), ("head.claims.signature", false)] {
+            let client = Arc::new(connection.with_token(token).unwrap());
+            *etcd.current.lock().await = Current {
+                client: Some(Arc::clone(&client)),
+                token: Some(token.to_owned()),
+                ..Current::default()
+            };
+            let outdated = Status::of(Code::InvalidArgument, "etcdserver: revision of auth store is old");
+            assert!(matches!(etcd.failed(&client, outdated), Failed::NotDone(_)));
+            assert_eq!(etcd.current.lock().await.token.is_some(), is_kept);
+        }
     }
 }

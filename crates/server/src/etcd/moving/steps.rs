@@ -155,6 +155,8 @@ impl Etcd {
         self.confirm_turn(turn).await?;
         fence::prepare(&etcd.inside, &auth, etcd.cell_user()?, &reliance).await?;
         self.take_step(turn, MoveStep::SetLockTtl(reliance.lock_ttl as i64)).await?;
+        // These changes have invalidated JWTs. Calls that wait for new ones should not wait for the switch as well.
+        let _ = etcd.outside.header().await;
         self.enter(turn, Phase::Switching, "").await
     }
 
