@@ -291,7 +291,7 @@ fn a_restored_cell_yields_to_a_promoted_mirror_also_if_that_has_passed_the_data_
 }
 
 /// Saves a backup as soon as the cell knows that another one mirrors it.
-fn save_with_holder(cell: &Layout, file: &Path) {
+pub(crate) fn save_with_holder(cell: &Layout, file: &Path) {
     let is_known = || {
         let _ = std::fs::remove_file(file);
         json(&commands_in(cell)(&["snapshot", "save", file.to_str().unwrap()]));

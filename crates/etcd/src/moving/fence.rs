@@ -26,14 +26,17 @@ const AT_ONCE: usize = 64;
 /// The first byte of the key of a permission that holds a part of the [`Reliance`]. No [`Before`] begins with these.
 const REPLICA: u8 = 0xff;
 const LOCK_TTL: u8 = 0xfe;
+const OUTDATED: u8 = 0xfd;
 
-/// What must be over before the fence is lifted without the cell.
+/// What must be considered before the fence is lifted without the cell.
 #[derive(Debug, Default)]
 pub struct Reliance {
     /// The client addresses of the replicas.
     pub replicas: Vec<String>,
     /// For how many seconds clients may trust the locks of a cell that has stopped.
     pub lock_ttl: u64,
+    /// Whether the standby has ended, so that etcd may lack any number of writes.
+    pub is_outdated: bool,
 }
 
 impl Reliance {
@@ -161,7 +164,11 @@ async fn recorded(etcd: &Upstream) -> Result<Option<(Before, Reliance)>, Status>
             .map(|it| String::from_utf8_lossy(it).into_owned())
     };
     let lock_ttl = texts(LOCK_TTL).filter_map(|it| it.parse().ok()).max().unwrap_or(0);
-    let reliance = Reliance { replicas: texts(REPLICA).collect(), lock_ttl };
+    let reliance = Reliance {
+        replicas: texts(REPLICA).collect(),
+        lock_ttl,
+        is_outdated: texts(OUTDATED).next().is_some(),
+    };
     Ok(records.iter().find_map(|it| postcard::from_bytes(&it.key).ok()).map(|before| (before, reliance)))
 }
 
@@ -174,6 +181,9 @@ pub async fn reliance(etcd: &Upstream) -> Result<Option<Reliance>, Status> {
 pub async fn extend(etcd: &Upstream, known: &Reliance, now: &Reliance) -> Result<(), Status> {
     for replica in now.replicas.iter().filter(|it| !known.replicas.contains(it)) {
         record(etcd, [&[REPLICA], replica.as_bytes()].concat()).await?;
+    }
+    if now.is_outdated && !known.is_outdated {
+        record(etcd, vec![OUTDATED]).await?;
     }
     if now.lock_ttl > known.lock_ttl {
         let key = |ttl: u64| [&[LOCK_TTL], ttl.to_string().as_bytes()].concat();

@@ -127,20 +127,13 @@ pub(crate) struct Surroundings<'a> {
     /// The token that proves the principal was revoked.
     pub(crate) is_revoked: bool,
     pub(crate) acls_allow: bool,
-    pub(crate) version: u32,
-    pub(crate) mirrors: &'a Mirrors,
-    pub(crate) is_fenced: bool,
+    pub(crate) sharing: Sharing<'a>,
     /// The phase of a move from etcd.
     pub(crate) moving: Option<Phase>,
     /// The call asks for a lock with a longer lease than the fence of that move has recorded.
     pub(crate) is_unrecorded: bool,
-    /// A new history grants no locks yet.
-    pub(crate) delays_locks: bool,
     /// The call asks for a lock that waits for a forgotten lease.
     pub(crate) is_withheld: bool,
-    pub(crate) claims: &'a Claims,
-    /// The same, if all replicas have just restarted and some locks wait for another cell.
-    pub(crate) awaited: Option<&'a Awaited>,
     pub(crate) now_ms: u64,
     /// The revision of a keyspace that was not written to in this history.
     pub(crate) first_revision: i64,
@@ -148,6 +141,16 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) quota_bytes: u64,
     /// How many more keys the comparisons and deletions of this entry may cover.
     pub(crate) work_left: &'a mut usize,
+}
+
+/// What other cells have taken over of the keys, or may have.
+pub(crate) struct Sharing<'a> {
+    pub(crate) version: u32,
+    pub(crate) mirrors: &'a Mirrors,
+    pub(crate) is_fenced: bool,
+    pub(crate) claims: &'a Claims,
+    /// The same, if all replicas have just restarted and some locks wait for another cell.
+    pub(crate) awaited: Option<&'a Awaited>,
 }
 
 fn has_step(operation: &Operation, is_wanted: impl Fn(&Step) -> bool) -> bool {
@@ -172,6 +175,11 @@ fn is_allowed_in(phase: Phase, operation: &Operation) -> bool {
 }
 
 impl Operation {
+    /// Whether it puts a key with a lease, as a contender for a lock does.
+    pub(crate) fn attaches_lease(&self) -> bool {
+        has_step(self, |step| matches!(step, Step::Put(Put { lease: Some(1..), .. })))
+    }
+
     /// Refuses a caller that lacks the permission.
     #[doc(hidden)]
     pub fn permit(&self, access: &Access<'_>) -> Result<(), Error> {
@@ -246,7 +254,7 @@ impl Keyspace {
         }
         if let Operation::Upkeep { compacts_to: Some(next), .. } = operation
             && next == self.store.revision + 1
-            && around.version >= HISTORY_VERSION
+            && around.sharing.version >= HISTORY_VERSION
             && !self.is_importing()
             // etcd could not repeat such a revision.
             && around.moving.is_none_or(|phase| phase == Phase::Alone)
@@ -254,7 +262,7 @@ impl Keyspace {
             self.store.revision = next;
         }
         if matches!(operation, Operation::Upkeep { ends_leases: true, .. }) {
-            self.prolong_awaited_locks(around.awaited, around.now_ms);
+            self.prolong_awaited_locks(around.sharing.awaited, around.now_ms);
         }
         let result = permitted.and_then(|()| self.perform(operation, around.now_ms, &mut context));
         *around.work_left = context.work_left;
@@ -276,38 +284,49 @@ impl Keyspace {
         around: &Surroundings<'_>,
     ) -> Result<(), Error> {
         let caller = || Access::of(self, around.principal, token, || around.acls_allow);
+        let shared = self.respect_other_cells(operation, &around.sharing);
         let is_corrupt = self.alarms.iter().any(|alarm| alarm.is_corruption);
         match operation {
             Operation::SetTokenKey(_) | Operation::Upkeep { .. } => Ok(()),
             _ if around.is_revoked => Err(Error::InvalidToken),
             _ if around.moving.is_some_and(|phase| !is_allowed_in(phase, operation)) => Err(Error::Importing),
             _ if around.is_unrecorded => Err(Error::Importing),
-            _ if self.changes_mirror(operation, around) => Err(Error::PermissionDenied),
-            // The released errors have no better way to say "not now".
-            _ if around.is_fenced && has_step(operation, writes) => Err(Error::TooManyRequests),
-            _ if around.is_withheld
-                || has_step(operation, |step| self.gives_contested_lock(step, around)) =>
-            {
-                Err(Error::TooManyRequests)
-            }
-            Operation::Revoke(id) if self.keeps_waiter_back(*id, around.awaited) => {
-                Err(Error::TooManyRequests)
-            }
+            _ if shared.is_err() => shared,
+            _ if around.is_withheld => Err(Error::TooManyRequests),
             Operation::Import(..) => operation.permit(&caller()?),
             _ if self.is_importing() => Err(Error::Importing),
-            Operation::Renew(id) if self.has_disputed_keys(*id, around.claims) => Err(Error::LeaseNotFound),
             Operation::Auth(_) | Operation::Alarm(..) | Operation::Renew(_) => operation.permit(&caller()?),
             _ if is_corrupt => Err(Error::Corrupt),
             _ => operation.permit(&caller()?),
         }
     }
 
-    fn changes_mirror(&self, operation: &Operation, around: &Surroundings<'_>) -> bool {
-        let mirrors = around.mirrors;
+    pub(crate) fn respect_other_cells(
+        &self,
+        operation: &Operation,
+        sharing: &Sharing<'_>,
+    ) -> Result<(), Error> {
+        let must_wait =
+            |step: &Step| (sharing.is_fenced && writes(step)) || self.gives_contested_lock(step, sharing);
+        match operation {
+            _ if self.changes_mirror(operation, sharing) => Err(Error::PermissionDenied),
+            // The released errors have no better way to say "not now".
+            _ if has_step(operation, must_wait) => Err(Error::TooManyRequests),
+            Operation::Revoke(id) if self.keeps_waiter_back(*id, sharing.awaited) => {
+                Err(Error::TooManyRequests)
+            }
+            Operation::Renew(id) if self.has_disputed_keys(*id, sharing.claims) => Err(Error::LeaseNotFound),
+            _ => Ok(()),
+        }
+    }
+
+    fn changes_mirror(&self, operation: &Operation, sharing: &Sharing<'_>) -> bool {
+        let mirrors = sharing.mirrors;
         // A key with a placeholder lease would never expire.
         let borrows_lease = |step: &Step| matches!(step, Step::Put(Put { lease: Some(id), .. }) if self.has_mirrored_keys(*id, mirrors));
-        let changes =
-            |step: &Step| step.writes_to(mirrors) || (around.version >= LAPSE_VERSION && borrows_lease(step));
+        let changes = |step: &Step| {
+            step.writes_to(mirrors) || (sharing.version >= LAPSE_VERSION && borrows_lease(step))
+        };
         match operation {
             _ if mirrors.is_empty() => false,
             Operation::Step(step) => changes(step),

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::call::{Operation, Surroundings};
+use super::call::{Operation, Sharing};
 use super::txn::{Put, Step};
 use super::{KeyRange, Keyspace};
 use crate::claims::{Awaited, Claims};
@@ -56,14 +56,14 @@ impl Keyspace {
     }
 
     /// Whether a step asks for such a lock, or passes it on. In disputed data, any key with a lease may be a lock.
-    pub(super) fn gives_contested_lock(&self, step: &Step, around: &Surroundings<'_>) -> bool {
+    pub(super) fn gives_contested_lock(&self, step: &Step, sharing: &Sharing<'_>) -> bool {
         match step {
             Step::Put(Put { key, lease: Some(lease @ 1..), .. }) => {
-                let waits = around.delays_locks || around.awaited.is_some_and(|it| it.has_key(key));
-                around.claims.disputes_key(key) || (waits && lock_of(key, *lease).is_some())
+                let waits = sharing.awaited.is_some_and(|it| it.has_key(key));
+                sharing.claims.disputes_key(key) || (waits && lock_of(key, *lease).is_some())
             }
             Step::Delete(delete) if delete.range.is_key() => {
-                around.awaited.is_some_and(|it| self.has_awaited_successor(&delete.range.start, it))
+                sharing.awaited.is_some_and(|it| self.has_awaited_successor(&delete.range.start, it))
             }
             _ => false,
         }

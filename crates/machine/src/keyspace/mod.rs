@@ -29,8 +29,8 @@ use serde::{Deserialize, Serialize};
 
 pub use access::{ACL, Access, Token};
 pub use auth::{Auth, AuthChange, Grant, MAX_NAME_BYTES, ROOT, Role, User};
-pub(crate) use call::Surroundings;
 pub use call::{Call, Effects, ImportStep, Operation, Origin};
+pub(crate) use call::{Sharing, Surroundings};
 pub use error::Error;
 pub(crate) use index::GROUP;
 pub use key_range::KeyRange;

@@ -31,15 +31,19 @@ impl State {
     ) -> Result<Reply, Failure> {
         if matches!(target, Scope::Keys(_)) && self.etcd_link().is_some() {
             return Err(
-                Refusal::invalid("keys cannot be mirrored into a cell during its move from etcd").into()
+                Refusal::invalid("keys cannot be mirrored into a cell during its move from etcd; end that with `bramah etcd finish`").into()
             );
         }
         match (self.mirror(id).cloned(), action) {
             (_, Action::Declared { cell, history, holder, yielded, disputed, proves_rollback, lock_ttl }) => {
                 self.hear_holder(&cell, holder, proves_rollback);
                 lock_ttl.into_iter().for_each(|ttl| self.learn_lock_ttl(ttl));
+                let revision = self.keyspace.store().revision();
                 disputed.iter().for_each(|scope| self.end_locks_in(scope, events));
                 self.give_up((&cell, history), yielded, events, effects);
+                if self.keyspace.store().revision() != revision {
+                    self.part_from_etcd();
+                }
             }
             (_, Action::ForgetLeases) => self.forget_leases(),
             (None, Action::Add { cell, source, summary, now_ms }) => {

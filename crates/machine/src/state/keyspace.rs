@@ -5,7 +5,7 @@ use crate::acl::Principal;
 use crate::keyspace::link::Phase;
 use crate::keyspace::{
     ACL, Access, Call, DEFAULT_QUOTA_BYTES, Effects, Error, ImportStep, Keyspace, Operation, SINCE_VERSION,
-    Surroundings, Token,
+    Sharing, Surroundings, Token,
 };
 use crate::reply::{Renewal, Reply};
 use crate::version::LAPSE_VERSION;
@@ -86,16 +86,17 @@ impl State {
         let around = Surroundings {
             principal,
             is_revoked,
-            version: self.version,
             acls_allow: self.acls_open_keyspace(principal),
-            mirrors: &self.mirrors,
-            is_fenced: self.is_fenced(),
+            sharing: Sharing {
+                version: self.version,
+                mirrors: &self.mirrors,
+                is_fenced: self.is_fenced(),
+                claims: &self.claims,
+                awaited: self.claims.awaited(self.recent_restart()),
+            },
             moving: self.move_phase(),
             is_unrecorded: self.unrecorded_lock_ttl(&call.operation).is_some(),
-            delays_locks: self.version >= LAPSE_VERSION && self.delays_all_locks(),
             is_withheld: self.version >= LAPSE_VERSION && self.lease_wait_of(&call.operation) > 0,
-            claims: &self.claims,
-            awaited: self.claims.awaited(self.recent_restart()),
             now_ms: self.time_ms,
             first_revision: self.tree.first_generation as i64,
             quota_bytes: self.keyspace_quota(),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::State;
 use crate::keyspace::changes::Change;
 use crate::keyspace::link::{Link, Phase};
-use crate::keyspace::{Effects, Operation, Totals};
+use crate::keyspace::{Effects, Error, Operation, Sharing, Totals};
 use crate::mirror_table::Scope;
 use crate::planted::{self, Bug};
 use crate::{Path, Refusal};
@@ -32,7 +32,7 @@ pub struct Move {
 pub enum MoveStep {
     /// Closes an unused keyspace for the import from this etcd.
     Begin { addresses: Vec<String>, advertised: Vec<String>, cluster: u64 },
-    /// Enters a phase, if the keyspace is at the `revision`.
+    /// Enters a phase, if the keyspace equals etcd at the `revision`.
     Enter { phase: Phase, revision: Option<i64>, why: String },
     /// Repeats the revisions of etcd that follow `after`.
     Copy { after: i64, revisions: Vec<Vec<Change>> },
@@ -74,7 +74,8 @@ impl Move {
         let (current, is_copy) = (state.keyspace.store().revision(), link.phase.is_at_etcd());
         match step {
             MoveStep::Enter { phase, revision, why }
-                if link.phase.may_become(phase) && revision.is_none_or(|it| it == current) =>
+                if link.phase.may_become(phase)
+                    && revision.is_none_or(|it| it == current && link.difference.is_empty()) =>
             {
                 match phase {
                     // Clients may have renewed them until now, in etcd.
@@ -157,6 +158,33 @@ impl State {
         let link =
             self.etcd_link().filter(|link| link.phase.is_writable() && !planted::is(Bug::LockUnrecorded))?;
         self.keyspace.longer_lock_ttl(operation, link.lock_ttl)
+    }
+
+    /// Whether an operation may take a lock that another cell could grant too.
+    #[doc(hidden)]
+    pub fn may_contend_with_other_cells(&self, operation: &Operation) -> bool {
+        operation.attaches_lease() && self.has_holders()
+    }
+
+    /// Refuses to pass a call on to etcd, if the cell would refuse it because of another cell (guarantee M-4).
+    #[doc(hidden)]
+    pub fn permit_passing_on(&self, operation: &Operation) -> Result<(), Error> {
+        let (claims, is_fenced) = (&self.claims, self.is_fenced());
+        let awaited = claims.awaited(self.recent_restart());
+        self.keyspace.respect_other_cells(
+            operation,
+            &Sharing { version: self.version, mirrors: &self.mirrors, is_fenced, claims, awaited },
+        )
+    }
+
+    /// Yielding keys to another cell has made revisions that etcd neither has nor can repeat.
+    pub(crate) fn part_from_etcd(&mut self) {
+        if let Some(link) = self.etcd_link().filter(|link| link.difference.is_empty()) {
+            let difference =
+                "another cell has taken over mirrored keys, and etcd cannot repeat the end of their locks"
+                    .to_owned();
+            self.set_etcd_link(Some(Link { difference, ..Link::clone(link) }));
+        }
     }
 
     fn begin_move(

@@ -14,7 +14,7 @@ use super::connection::{is_denied, read_secret, transport};
 use super::moving::members;
 use super::source;
 use crate::cli::{Shared, UnfenceArgs};
-use crate::output::{Failure, Printer};
+use crate::output::{Exit, Failure, Printer};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
 
@@ -22,12 +22,18 @@ const SIGN_IN: &str = "if etcd has a fence, give --from-user bramah-fence, and -
 const KILL_REPLICAS: &str = "kill all replicas, or run `bramah etcd switch --back` if the cell works; give --force if their machines are off, or if the cell is not in charge";
 const FINISHED: &str =
     "the move was finished, so etcd knows neither the later writes of the cell nor its later locks";
+const OUTDATED: &str = "the standby had ended, so etcd lacks all later writes of the cell";
+const NO_FENCE: &str = "check the password; the user bramah-fence exists only with a fence, so if applications can use etcd, sign in as root";
 const STATE_DELAY: &str =
     "restore a backup of the cell; to use etcd's old data, give the longest lease of a lock as --lock-delay";
 
 pub(super) async fn run(shared: &Shared, args: &UnfenceArgs) -> Result<(), Failure> {
     let (url, access) = (&args.source.from, &args.source.access);
-    let connection = source::connect(shared, access, url).await?;
+    let connection = source::connect(shared, access, url).await.map_err(|failure| {
+        let is_refused =
+            access.from_user.as_deref() == Some(fence::NAME) && failure.exit != Exit::Unavailable;
+        if is_refused { failure.with_next(NO_FENCE) } else { failure }
+    })?;
     let password = access.from_password_file.as_deref().map(read_secret).transpose()?;
     let login = access.from_user.clone().zip(password.map(|it| it.trim().to_owned()));
     let members = members(&connection, access, url).await.unwrap_or_else(|_| vec![url.address.clone()]);
@@ -64,6 +70,9 @@ fn lock_delay(reliance: &fence::Reliance, args: &UnfenceArgs) -> Result<Duration
     match (args.lock_delay, reliance.lock_ttl) {
         (Some(chosen), _) => Ok(chosen),
         (None, fence::Reliance::UNBOUNDED) => Err(Failure::refused(FINISHED).with_next(STATE_DELAY)),
+        (None, recorded) if reliance.is_outdated => Err(Failure::refused(OUTDATED).with_next(format!(
+            "restore a backup of the cell; to use etcd's old data, give --lock-delay {recorded}s"
+        ))),
         (None, recorded) => Ok(Duration::from_secs(recorded)),
     }
 }

@@ -77,3 +77,16 @@ fn a_cell_does_not_take_the_fence_of_its_successor_for_its_own() {
     cell.json(&["etcd", "finish", "--discard"]);
     assert_eq!(successor.json(&["etcd", "switch", "--back"])["state"], "following");
 }
+
+#[test]
+fn unfence_does_not_open_an_ended_standby_unasked() {
+    let (etcd, mut cell) = leading();
+    call_inside(&etcd, methods::PUT, pb::PutRequest { key: "own".into(), ..Default::default() }).unwrap();
+    await_state(&cell, "standby_ended");
+    let records =
+        || call_inside(&etcd, methods::ROLE_GET, pb::RoleName { role: "bramah-fence".into() }).unwrap().perm;
+    assert!(look_until(|| records().iter().any(|it| it.key[..] == [0xfd]), |is_recorded| *is_recorded));
+    cell.replicas.remove(0).kill();
+    let output = unfence(&etcd, &cell, &["--force"]).output().unwrap();
+    assert_fails(&output, 1, &["the standby had ended", "--lock-delay 120s"]);
+}

@@ -1,6 +1,7 @@
 //! `bramah etcd follow`, `switch` and `finish`. A second cell stands in for etcd; `cargo xtask conformance` uses the real one.
 
 mod lost_fence;
+mod mirrored;
 
 use std::process::Command;
 use std::sync::Arc;
@@ -492,6 +493,8 @@ fn a_restored_cell_does_not_drop_the_later_writes_of_its_standby_unasked() {
     assert_fails(&cell.run(&["etcd", "finish"]), 1, &["revision 3, and the backup at 2", "unfence"]);
     assert!(unfence(&etcd, &cell, &["--force", "--lock-delay", "0s"]).output().unwrap().status.success());
     cell.json(&["etcd", "finish", "--discard"]);
+    cell.json(&["etcd", "follow", "--from", &etcd.layout.addresses()]);
+    assert_fails(&cell.run(&["etcd", "switch", "--force"]), 1, &["would grant no lock"]);
 }
 
 #[test]

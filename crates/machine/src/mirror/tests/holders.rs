@@ -518,13 +518,14 @@ fn a_long_chosen_delay_covers_an_unseen_lease_and_shortens_no_wait() {
             let mut pair = pair(keys("k/"), keys("k/"));
             assert!(may_contend(&mut pair.east, 900));
             let mut cell = lose(pair, Some(chosen_ms));
-            pass(&mut cell, expected_ms - 2_000);
-            assert!(!may_contend(&mut cell, 10) && cell.state.awaits_long_leases());
-            assert!(!cell.state.delays_all_locks(), "the tree does not wait that long");
+            pass(&mut cell, 121_000);
             let waiting = cell.state.clone();
             cell.run(MirrorCommand::new(0, tree("/"), Action::ForgetLeases).into()).unwrap();
             assert!(may_contend(&mut cell, 10));
             cell.state = waiting;
+            pass(&mut cell, expected_ms - 123_000);
+            assert!(!may_contend(&mut cell, 10) && cell.state.awaits_long_leases());
+            assert!(!cell.state.delays_all_locks(), "the tree does not wait that long");
             pass(&mut cell, 3_000);
             assert!(may_contend(&mut cell, 10));
         }

@@ -27,6 +27,9 @@ pub(super) fn wrong_state(link: &Link) -> Status {
         Phase::Restored => {
             "the keyspace is closed; run `bramah etcd finish`, with --discard if etcd is in charge".to_owned()
         }
+        Phase::Following if link.is_stale() => {
+            "etcd is in charge, but the copy does not follow it; if etcd is lost, keep the copy by restoring a backup of the cell; see `bramah etcd status`".to_owned()
+        }
         Phase::Following => "etcd is in charge; run `bramah etcd switch` first, or give --discard".to_owned(),
         Phase::Leading => "the cell is in charge; run `bramah etcd switch --back` first".to_owned(),
         Phase::Returning => {

@@ -218,13 +218,16 @@ impl Handler {
                     if link.phase.is_at_etcd() || link.phase.is_switching() =>
                 {
                     self.permit(|access| operation.permit(&access)).await?;
+                    self.permit_passing_on(operation).await?;
                     if let Some(applied) = etcd.renew_at_etcd(&link, id, passage).await? {
-                        return Ok(applied);
+                        // This replica may have been behind until now.
+                        return self.permit_passing_on(operation).await.map(|()| applied);
                     }
                 }
                 (Some(link), _) if link.phase.is_at_etcd() => {
                     // etcd sees only the identity of the cell.
                     self.permit(|access| operation.permit(&access)).await?;
+                    self.permit_passing_on(operation).await?;
                     let _memory = self.reserve_response(operation).await?;
                     let Some(applied) = etcd.write_at_etcd(operation, passage).await? else { continue };
                     if let Some(audited) = Audited::of(&etcd.front.observer, &self.caller, operation) {
@@ -254,6 +257,14 @@ impl Handler {
                 }
             }
         }
+    }
+
+    /// etcd knows nothing of the cells that mirror this one.
+    async fn permit_passing_on(&self, operation: &Operation) -> Result<(), Status> {
+        if self.cell().read(|state| state.may_contend_with_other_cells(operation)) {
+            self.etcd.pass_entry().await?;
+        }
+        Ok(self.cell().read(|state| state.permit_passing_on(operation))?)
     }
 
     /// Takes the memory for etcd's response to a write, which arrives in one piece. The copy tells how long it will be.

@@ -117,6 +117,11 @@ impl Etcd {
             Phase::Preparing | Phase::Switching | Phase::Leading | Phase::Returning => return Ok(()),
             _ => return Err(wrong_state(link)),
         }
+        if let left @ 1.. = self.front.cell.read(|state| state.lease_wait_within(b"")).div_ceil(1_000) {
+            return Err(refusal(format_args!(
+                "the cell was restored or rolled back, and would grant no lock for {left} s; switch after that"
+            )));
+        }
         // A new member may have direct clients.
         self.update_members().await?;
         self.barrier().await?;
@@ -124,7 +129,7 @@ impl Etcd {
         etcd.cell_user()?;
         if !fence::has_auth(&etcd.outside, &auth, link.auth_revision).await? {
             return Err(refusal(
-                "users or roles were changed in etcd; run `bramah etcd finish --discard`, and follow again",
+                "users or roles were changed in etcd, by hand or by `bramah etcd unfence`; run `bramah etcd finish --discard`, and follow again",
             ));
         }
         self.check_both_sides().await?;

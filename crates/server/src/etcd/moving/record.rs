@@ -9,6 +9,7 @@ use bramah_etcd::moving::is_denial;
 use bramah_etcd::{Code, Status};
 use bramah_machine::internal::moving::{Link, Move, MoveStep, Phase};
 use bramah_machine::keyspace::Keyspace;
+use bramah_machine::{Command, Identity, Request};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -90,7 +91,12 @@ impl Etcd {
         let replicas = cell.members().into_iter().map(|(_, member, _)| member.client_address);
         // A member that is leaving has no address.
         let replicas = replicas.filter(|it| !it.is_empty()).collect();
-        Reliance { replicas, lock_ttl: cell.read(|state| state.progress().lock_ttl.unsigned_abs()) }
+        let is_outdated = self.link().is_some_and(|link| link.phase == Phase::Alone);
+        Reliance {
+            replicas,
+            is_outdated,
+            lock_ttl: cell.read(|state| state.progress().lock_ttl.unsigned_abs()),
+        }
     }
 
     pub(super) fn revision(&self) -> i64 {
@@ -109,6 +115,14 @@ impl Etcd {
     pub(super) async fn confirm_turn(&self, turn: u64) -> Result<(), Status> {
         self.barrier().await?;
         self.link().filter(|link| link.turn == turn).map(drop).ok_or(OVERTAKEN)
+    }
+
+    /// Applies an entry here. Unlike a barrier, the first one notes a restart of all replicas.
+    pub(super) async fn pass_entry(&self) -> Result<(), Status> {
+        let request = Request { identity: Identity::Anonymous, command: Command::PassTime };
+        let outcome = self.front.cell.propose(&request, Instant::now() + CALL_LIMIT).await;
+        outcome.map(drop).map_err(|error| failures::of_proposal(&error))?;
+        self.barrier().await
     }
 
     pub(super) async fn take_step(&self, turn: u64, step: MoveStep) -> Result<(), Status> {

@@ -7,9 +7,9 @@ use std::time::Duration;
 use bramah_cell::internal::{Backoff, until_state, while_leading};
 use bramah_etcd::Status;
 use bramah_etcd::moving::{Standing, fence, is_prepared, standing};
+use bramah_machine::State;
 use bramah_machine::internal::moving::{Link, MoveStep, Phase};
 use bramah_machine::planted::{self, Bug};
-use bramah_machine::{Command, Identity, Request, State};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::leases;
@@ -49,11 +49,8 @@ impl Etcd {
             while self.link().is_none() {
                 sleep(LOOK_EVERY).await;
             }
-            // The first entry notes a restart, of which reads must know too.
-            if self.link().is_some_and(|link| link.phase.is_writable()) {
-                let request = Request { identity: Identity::Anonymous, command: Command::PassTime };
-                let _ = self.front.cell.propose(&request, Instant::now() + CALL_LIMIT).await;
-            }
+            // Reads must know of a restart too.
+            let _ = self.pass_entry().await;
             let duties = async {
                 tokio::join!(
                     biased;
