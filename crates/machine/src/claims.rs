@@ -50,6 +50,13 @@ impl Claims {
         self.disputed.iter().find(|(_, scope)| has_node(scope, path))
     }
 
+    /// Whether some lock of etcd waits or is disputed, among the keys with a prefix that `overlaps` accepts.
+    pub(crate) fn contests_keys(&self, recent: Option<Restart>, overlaps: impl Fn(&[u8]) -> bool) -> bool {
+        let is_concerned = |scope: &Scope| matches!(scope, Scope::Keys(prefix) if overlaps(prefix));
+        self.awaited(recent).is_some_and(|it| it.is_everything || it.scopes.iter().any(is_concerned))
+            || self.disputed.iter().any(|(_, scope)| is_concerned(scope))
+    }
+
     pub(crate) fn disputes_key(&self, key: &[u8]) -> bool {
         self.disputed.iter().any(|(_, scope)| has_key(scope, key))
     }

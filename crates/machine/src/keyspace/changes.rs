@@ -10,7 +10,7 @@ use super::key_range::KeyRange;
 use super::leases::{MAX_TTL, MIN_TTL};
 use super::store::Store;
 use super::version::{KeyEvent, Version, bytes_of};
-use crate::claims::Claims;
+use crate::claims::{Awaited, Claims};
 
 /// How many operations etcd accepts in a transaction by default.
 pub const MAX_CHANGES: usize = 128;
@@ -116,6 +116,19 @@ impl Keyspace {
     /// Renews a lease as etcd has done. Returns false if the cell would have answered otherwise.
     pub(crate) fn repeat_renewal(&mut self, id: i64, ttl: i64, claims: &Claims, now_ms: u64) -> bool {
         !self.has_disputed_keys(id, claims) && self.leases.renew(id, now_ms) == Ok(ttl)
+    }
+
+    /// Whether a change would pass on a lock that waits for another cell.
+    pub(crate) fn passes_on_lock(&self, change: &Change, awaited: &Awaited) -> bool {
+        match change {
+            Change::Put(..) => false,
+            Change::Delete(range) => self
+                .store
+                .scan(range, self.store.revision)
+                .flatten()
+                .any(|it| self.has_awaited_successor(&it.key, awaited)),
+            Change::Revoke(id) => self.keeps_waiter_back(*id, Some(awaited)),
+        }
     }
 
     /// Gives a lease the time to live that it has elsewhere, or ends it. One with keys stays until their deletion has been repeated.

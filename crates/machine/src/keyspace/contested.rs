@@ -83,7 +83,7 @@ impl Keyspace {
         }
     }
 
-    fn has_awaited_successor(&self, key: &[u8], awaited: &Awaited) -> bool {
+    pub(super) fn has_awaited_successor(&self, key: &[u8], awaited: &Awaited) -> bool {
         let version = self.store.get(key).filter(|_| awaited.has_key(key));
         version.and_then(|version| lock_of(key, version.lease)).is_some_and(|name| {
             let contenders = KeyRange::prefix(name.to_vec().into());

@@ -110,6 +110,11 @@ impl Phase {
         matches!(self, Phase::Copying | Phase::Restored | Phase::Discarded | Phase::Unfenced)
     }
 
+    /// Whether the keyspace has no copy yet, or no longer.
+    pub(crate) fn is_emptied(self) -> bool {
+        matches!(self, Phase::Copying | Phase::Discarded)
+    }
+
     /// The cell leads only after the fence was closed, and etcd only after the cell has stopped (guarantee V-6).
     pub(crate) fn may_become(self, next: Phase) -> bool {
         use Phase::*;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::State;
 use crate::keyspace::changes::Change;
 use crate::keyspace::link::{Link, Phase};
-use crate::keyspace::{Effects, Error, Operation, Sharing, Totals};
+use crate::keyspace::{Effects, Error, KeyRange, Operation, Sharing, Totals};
 use crate::mirror_table::Scope;
 use crate::planted::{self, Bug};
 use crate::{Path, Refusal};
@@ -34,7 +34,7 @@ pub enum MoveStep {
     Begin { addresses: Vec<String>, advertised: Vec<String>, cluster: u64 },
     /// Enters a phase, if the keyspace equals etcd at the `revision`.
     Enter { phase: Phase, revision: Option<i64>, why: String },
-    /// Repeats the revisions of etcd that follow `after`.
+    /// Repeats the revisions of etcd that follow `after`, up to one that must wait for another cell.
     Copy { after: i64, revisions: Vec<Vec<Change>> },
     /// Copies the times to live of leases, which are absent for those that have ended, and the compaction.
     Align { leases: Vec<(i64, Option<i64>)>, compacted: i64 },
@@ -166,6 +166,14 @@ impl State {
         operation.attaches_lease() && self.has_holders()
     }
 
+    /// Whether etcd's answer to a read could tell a waiter that it holds such a lock.
+    #[doc(hidden)]
+    pub fn has_contested_keys(&self, range: &KeyRange) -> bool {
+        self.claims.contests_keys(self.recent_restart(), |prefix| {
+            range.start.starts_with(prefix) || range.contains(prefix)
+        })
+    }
+
     /// Refuses to pass a call on to etcd, if the cell would refuse it because of another cell (guarantee M-4).
     #[doc(hidden)]
     pub fn permit_passing_on(&self, operation: &Operation) -> Result<(), Error> {
@@ -180,9 +188,14 @@ impl State {
     /// Yielding keys to another cell has made revisions that etcd neither has nor can repeat.
     pub(crate) fn part_from_etcd(&mut self) {
         if let Some(link) = self.etcd_link().filter(|link| link.difference.is_empty()) {
-            let difference =
-                "another cell has taken over mirrored keys, and etcd cannot repeat the end of their locks"
-                    .to_owned();
+            let advice = if link.phase.is_at_etcd() {
+                "; run `bramah etcd finish --discard --force`, and follow again"
+            } else {
+                ""
+            };
+            let difference = format!(
+                "another cell has taken over mirrored keys, and etcd cannot repeat the end of their locks{advice}"
+            );
             self.set_etcd_link(Some(Link { difference, ..Link::clone(link) }));
         }
     }
@@ -197,7 +210,7 @@ impl State {
         let is_new = [1, self.tree.first_generation as i64].contains(&self.keyspace.store().revision());
         let refusal = match self.move_phase() {
             _ if self.keyspace.is_importing() => "an import is under way; an interrupted one ends after 30 s",
-            Some(phase) if !matches!(phase, Phase::Copying | Phase::Discarded) => {
+            Some(phase) if !phase.is_emptied() => {
                 "the cell is linked with an etcd already; see `bramah etcd status`"
             }
             _ if self.mirrors().any(|it| matches!(it.target, Scope::Keys(_))) => {
@@ -252,7 +265,19 @@ impl State {
                 "the keyspace is full; give the replicas more memory, or raise the quota of /",
             ));
         }
-        for changes in revisions {
+        let awaited = self.claims.awaited(self.recent_restart());
+        for (done, changes) in revisions.into_iter().enumerate() {
+            // etcd ends leases by itself, but a waiter learns of its turn only from the copy (guarantee M-4).
+            if awaited
+                .is_some_and(|awaited| changes.iter().any(|it| self.keyspace.passes_on_lock(it, awaited)))
+            {
+                if done > 0 {
+                    break;
+                }
+                return Err(Refusal::invalid(
+                    "the next revision passes on a lock that another cell may grant; see `bramah status`",
+                ));
+            }
             self.keyspace.repeat(changes, self.time_ms, &mut effects.events);
         }
         self.count_keyspace();

@@ -42,9 +42,11 @@ impl State {
     /// Whether this history once came further. Before the first entry after a restart, the old timeline has no end yet.
     pub(crate) fn has_lost(&self, seen: Progress) -> bool {
         let now = self.progress();
+        // A copy of etcd that an operator has discarded is no loss.
+        let is_emptied = self.move_phase().is_some_and(|phase| phase.is_emptied());
         seen.history == now.history
             && (seen.revision > now.revision
-                || seen.key_revision > now.key_revision
+                || (seen.key_revision > now.key_revision && !is_emptied)
                 || self.timelines.have_lost(seen.timeline, seen.revision)
                 || self.timelines.have_lost_keys(seen.timeline, seen.key_revision))
     }

@@ -29,7 +29,7 @@ pub(super) async fn follow(shared: &Shared, url: &EtcdUrl, args: &EtcdAccess) ->
     if let Some(moving) = newest(shared)
         .await?
         .etcd_move
-        .filter(|it| it.state == "following" && it.addresses.contains(&addresses[0]))
+        .filter(|it| it.state == "following" && !it.differs && it.addresses.contains(&addresses[0]))
     {
         return printer.answer("the cell follows this etcd already", move_json(&moving));
     }

@@ -211,3 +211,13 @@ fn the_addresses_of_etcd_follow_its_members() {
         assert_eq!(reloaded(&state).etcd_link().unwrap().addresses.join(" "), expected);
     }
 }
+
+#[test]
+fn a_discarded_copy_is_no_rollback() {
+    let mut state = following();
+    let (early, revisions) = (state.clone(), vec![vec![Change::Put("k".into(), "v".into(), 0)]]);
+    assert!(take(&mut state, MoveStep::Copy { after: 1, revisions }));
+    let seen = state.progress();
+    assert!(enter(&mut state, Phase::Discarded));
+    assert!(early.has_lost(seen) && !state.has_lost(seen));
+}

@@ -296,12 +296,15 @@ impl Handler {
     }
 
     /// etcd's response to a read. `None` if the cell is in charge, or if the response would be long: only the copy sends that within the
-    /// memory for clients.
+    /// memory for clients. The copy also answers for locks that another cell may grant.
     pub(in crate::etcd) async fn range_at_etcd(
         &self,
         query: &Query,
     ) -> Result<Option<pb::RangeResponse>, Status> {
         self.permit(|access| access.permit_read(&query.range)).await?;
+        if self.cell().read(|state| state.has_contested_keys(&query.range)) {
+            return Ok(None);
+        }
         let of_copy =
             self.look(|keyspace, _| keyspace.store().begin_read(&Query { revision: 0, ..query.clone() }))?;
         if !matches!(of_copy, Reading::Done(found) if found.versions.iter().map(|it| it.bytes()).sum::<u64>() <= LONG_BYTES)
