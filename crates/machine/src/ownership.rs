@@ -6,6 +6,7 @@ use crate::cell_map::{Extent, Mount, MountState, is_always_own};
 use crate::failure::Failure;
 use crate::op::Op;
 use crate::planted::{self, Bug};
+use crate::version::LAPSE_VERSION;
 use crate::{Command, Guard, Kind, OnHandle, Path, Refusal, SessionId, State, Txn, TxnOperation, Verb};
 
 /// Why a cell with a [fence](State::is_fenced) refuses a change.
@@ -61,9 +62,15 @@ impl State {
             // An operator examines what a restore has brought back.
             (Extent::Part(None), None) => Ok(()),
             (_, None) => Err(wrong_cell(format!(
-                "the mount {} is being added or removed, or its cell was restored; if this lasts, repeat \
+                "the mount {} is being added or removed, or its cell was restored; if this lasts, {}repeat \
                  `bramah mount add` or `remove` in the cell {}",
                 mount.path.abridged(),
+                // Sessions store refusals, so all replicas must word them alike.
+                if self.version >= LAPSE_VERSION {
+                    "run `bramah cell resume` in the restored cell, or "
+                } else {
+                    ""
+                },
                 mount.home
             ))),
             (Extent::Children | Extent::Subtree, _) if is_top && mount.cells.len() > 1 => Err(spread(mount)),

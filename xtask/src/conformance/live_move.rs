@@ -61,6 +61,12 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         let mut pair = tally.step(&name, || {
             Pair::follow(&setting, Pair::secured_etcd(&setting, &Store::Etcd(program.clone()))?)
         })?;
+        if minor == 4 {
+            tally.step("etcd 3.4 needs its bcrypt cost, which the cell remembers", || {
+                contains(&refusal(pair.order("switch"))?, "give its --bcrypt-cost")?;
+                contains(&refusal(pair.order("switch --bcrypt-cost 10"))?, "--no-root-certificate")
+            })?;
+        }
         move_there_and_back(&setting, &mut pair, &name, tally)?;
         drop(pair);
         let setting = Setting { folder: setting.folder.join("slow"), ..setting };
@@ -71,12 +77,24 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
 
 /// This etcd takes about as long to hash a password as the shortest lease lasts. In the end it loses its data.
 fn move_from_slow_etcd(setting: &Setting, store: &Store, minor: u32, tally: &mut Tally) -> Result<()> {
-    // etcd 3.4 serves nobody while it adds a user.
-    let (folder, options) = (setting.folder.join("etcd"), if minor > 4 { "--bcrypt-cost 15" } else { "" });
+    // etcd 3.4 serves nobody while it hashes, so it can only keep longer leases.
+    let (options, ttl) = if minor == 4 { ("--bcrypt-cost 14", 24) } else { ("--bcrypt-cost 15", 2) };
+    let folder = setting.folder.join("etcd");
     let mut pair = Pair::follow(setting, Cluster::new(store, &folder, 3, options)?.started()?)?;
     let [direct, control] = pair.clients()?;
-    tally.step(&format!("etcd 3.{minor}: a lease of 2 s survives three switches"), || {
-        let holder = control.start("holder", "lock held --ttl 2")?;
+    if minor == 4 {
+        tally.step("etcd 3.4: a lease of 2 s keeps the switch from hashing", || {
+            let holder = control.start("brief", "lock brief --ttl 2")?;
+            holder.prints("brief/")?;
+            contains(&refusal(pair.order(&format!("switch {options}")))?, "a lease of 2 s")?;
+            ensure!(holder.process.is_alive()?, "{}", read(&holder.log));
+            control.prints("get brief --prefix", "brief/")?;
+            drop(holder);
+            within(60, || direct.prints("lease list", "found 0 leases"))
+        })?;
+    }
+    tally.step(&format!("etcd 3.{minor}: a lease of {ttl} s survives three switches"), || {
+        let holder = control.start("holder", &format!("lock held --ttl {ttl}"))?;
         holder.prints("held/")?;
         for order in ["switch", "switch --back", "switch"] {
             pair.order(order)?;

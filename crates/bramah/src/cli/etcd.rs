@@ -57,6 +57,9 @@ pub enum EtcdCommand {
         /// State that no application has a client certificate for the name root, which would pass the fence
         #[arg(long, conflicts_with = "back")]
         no_root_certificate: bool,
+        /// For etcd 3.4: its --bcrypt-cost, 10 by default. The cell remembers it for later switches
+        #[arg(long, value_name = "COST", value_parser = clap::value_parser!(u32).range(4..=31))]
+        bcrypt_cost: Option<u32>,
         /// The etcd user to authenticate as.
         #[command(flatten)]
         user: EtcdUser,

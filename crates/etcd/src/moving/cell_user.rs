@@ -89,9 +89,12 @@ pub(super) async fn remove(etcd: &Upstream, id: u64) -> Result<(), Status> {
 }
 
 pub(super) async fn add_administrator(etcd: &Upstream, user: &str, password: &str) -> Result<(), Status> {
-    let request =
-        pb::UserAddRequest { name: user.to_owned(), password: password.to_owned(), ..Default::default() };
-    unless(Error::UserExists, etcd.call_hashing(USER_ADD, &request).await)?;
+    // etcd hashes the password even if the user exists.
+    if !etcd.call(USER_LIST, &pb::Empty {}).await?.users.iter().any(|it| it == user) {
+        let request =
+            pb::UserAddRequest { name: user.to_owned(), password: password.to_owned(), ..Default::default() };
+        unless(Error::UserExists, etcd.call_hashing(USER_ADD, &request).await)?;
+    }
     grant(etcd, user, ROOT).await
 }
 

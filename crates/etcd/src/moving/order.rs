@@ -12,8 +12,8 @@ const MARKER: u8 = 0x7f;
 #[allow(missing_docs, reason = "the fields are the flags of the commands")]
 pub enum Order {
     Follow { addresses: Vec<String> },
-    Switch { force: bool, no_root_certificate: bool },
-    SwitchBack,
+    Switch { force: bool, no_root_certificate: bool, bcrypt_cost: Option<u32> },
+    SwitchBack { bcrypt_cost: Option<u32> },
     Finish { discard: bool, force: bool },
 }
 

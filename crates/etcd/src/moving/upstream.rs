@@ -6,6 +6,7 @@ use std::time::Duration;
 use bramah_machine::keyspace::Error;
 use bramah_wire::transport::Transport;
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use prost::Message;
 use tokio::sync::Mutex;
@@ -48,6 +49,21 @@ impl From<Failed> for Status {
         let (Failed::NotDone(status) | Failed::Unknown(status) | Failed::Refused(status)) = failed;
         status
     }
+}
+
+/// What the members of an etcd run.
+#[derive(Clone, Copy, Debug)]
+pub enum Versions {
+    /// etcd 3.4.
+    Oldest,
+    /// etcd 3.5 or newer.
+    Newer,
+    /// Both, as during an upgrade.
+    Mixed,
+}
+
+fn is_oldest(status: &pb::StatusResponse) -> bool {
+    status.version.starts_with("3.4.")
 }
 
 /// An etcd, and the identities with which to use it.
@@ -359,7 +375,24 @@ impl Upstream {
 
     /// Whether it is etcd 3.4, which cannot set the hash of a password.
     pub async fn is_oldest_version(&self) -> Result<bool, Status> {
-        Ok(self.call(STATUS, &pb::Empty {}).await?.version.starts_with("3.4."))
+        Ok(is_oldest(&self.call(STATUS, &pb::Empty {}).await?))
+    }
+
+    /// The same for all members that answer.
+    pub async fn versions(&self) -> Result<Versions, Status> {
+        let own = self.is_oldest_version().await?;
+        let token = self.client().await?.token.clone();
+        let ask = async |address: &String| {
+            let mut client = Client::connect(&*self.transport, address).await.ok()?;
+            (client.label, client.token) = (Some(LABEL), token.clone());
+            client.call(STATUS, &pb::Empty {}).await.ok()
+        };
+        let answers = join_all(self.addresses.iter().map(|it| timeout(ANSWER_LIMIT, ask(it)))).await;
+        Ok(match answers.iter().flatten().flatten().any(|it| is_oldest(it) != own) {
+            true => Versions::Mixed,
+            false if own => Versions::Oldest,
+            false => Versions::Newer,
+        })
     }
 }
 

@@ -59,7 +59,7 @@ pub enum Error {
     InvalidToken,
     #[error("invalid auth management")]
     InvalidAuthChange,
-    #[error("an import is under way; try again when it has finished")]
+    #[error("the keyspace is closed for an import or a move from etcd; see `bramah etcd status`")]
     Importing,
     #[error("the keyspace has been used; import into a new cell")]
     NotEmpty,

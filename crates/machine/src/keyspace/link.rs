@@ -32,6 +32,8 @@ pub struct Link {
     pub advertised: Vec<String>,
     /// Tells this move from others with the same etcd. It is the first turn.
     pub id: u64,
+    /// The cost with which etcd hashes passwords, if it serves nobody meanwhile.
+    pub bcrypt_cost: Option<u32>,
 }
 
 impl Link {

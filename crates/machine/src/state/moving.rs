@@ -52,6 +52,8 @@ pub enum MoveStep {
     SetLockTtl(i64),
     /// Records the addresses that the members of etcd advertise now.
     SetMembers(Vec<String>),
+    /// Records the cost of etcd's hashes.
+    SetBcryptCost(Option<u32>),
 }
 
 impl Move {
@@ -101,6 +103,7 @@ impl Move {
             MoveStep::Compared { difference, .. } => link.difference = difference,
             MoveStep::SetAuthRevision(revision) => link.auth_revision = revision,
             MoveStep::SetMembers(advertised) => link.follow_members(advertised),
+            MoveStep::SetBcryptCost(cost) => link.bcrypt_cost = cost,
             MoveStep::SetLockTtl(ttl) => {
                 link.lock_ttl = link.lock_ttl.max(ttl);
                 match link.phase {
@@ -236,6 +239,7 @@ impl State {
                     lock_ttl: 0,
                     advertised,
                     id: turn,
+                    bcrypt_cost: None,
                 };
                 self.set_etcd_link(Some(link));
                 return Ok(());

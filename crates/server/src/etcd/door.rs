@@ -26,10 +26,6 @@ const DENIED_BY_MIRROR_OR_ACL: Status = Status::of(
     Code::PermissionDenied,
     "etcdserver: permission denied: the key is in a read-only mirror, or /acl/etcd does not list the caller",
 );
-pub(super) const MOVING: Status = Status::of(
-    Code::Unavailable,
-    "etcdserver: a move from etcd does not allow this now; see `bramah etcd status`",
-);
 const LOCKS_DELAYED: Status = Status::of(
     Code::Unavailable,
     "etcdserver: this cell was restored or rolled back, and grants no locks until its lock-delay is over",
@@ -80,9 +76,6 @@ impl Etcd {
 
     /// Names the cause of a refusal that etcd does not have.
     pub(super) fn explained(&self, status: Status) -> Status {
-        if status == Error::Importing.into() && self.front.cell.read(State::move_phase).is_some() {
-            return MOVING;
-        }
         let is_denied = status == Error::PermissionDenied.into();
         if !is_denied && status != Error::TooManyRequests.into() {
             return status;

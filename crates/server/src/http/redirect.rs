@@ -80,7 +80,7 @@ fn owner(call: &Call, was_refused: bool) -> Result<Option<(KnownCell, &'static s
     let may_be_copy = [IDEMPOTENCY_KEY.name, CALL.name].iter().any(|name| call.headers().contains_key(*name));
     if mount.state == MountState::Closed {
         let why = format!(
-            "the mount {} is being added or removed, or this cell was restored; try again",
+            "the mount {} is being added or removed, or this cell was restored; try again, and after a restore run `bramah cell resume`",
             mount.path
         );
         return Err(Problem::new(Code::Unavailable, why));

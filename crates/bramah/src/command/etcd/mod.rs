@@ -26,9 +26,11 @@ pub async fn run(shared: &Shared, command: EtcdCommand) -> Result<(), Failure> {
         EtcdCommand::Get { key, revision, user } => keys::get(shared, &user, &key, revision).await,
         EtcdCommand::Import(args) => import::run(shared, &args).await,
         EtcdCommand::Follow(source) => moving::follow(shared, &source.from, &source.access).await,
-        EtcdCommand::Switch { back: true, user, .. } => moving::order(shared, &user, Order::SwitchBack).await,
-        EtcdCommand::Switch { force, no_root_certificate, user, .. } => {
-            moving::order(shared, &user, Order::Switch { force, no_root_certificate }).await
+        EtcdCommand::Switch { back: true, bcrypt_cost, user, .. } => {
+            moving::order(shared, &user, Order::SwitchBack { bcrypt_cost }).await
+        }
+        EtcdCommand::Switch { force, no_root_certificate, bcrypt_cost, user, .. } => {
+            moving::order(shared, &user, Order::Switch { force, no_root_certificate, bcrypt_cost }).await
         }
         EtcdCommand::Finish { discard, force, user } => {
             moving::order(shared, &user, Order::Finish { discard, force }).await

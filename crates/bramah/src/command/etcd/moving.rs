@@ -35,7 +35,8 @@ pub(super) async fn follow(shared: &Shared, url: &EtcdUrl, args: &EtcdAccess) ->
     }
     let mut lost = losses::of_limits(shared, args, url).await?;
     send(shared, &EtcdUser::default(), &Order::Follow { addresses: addresses.clone() }).await?;
-    let revision = import::copy(shared, &etcd).await?;
+    // The first token may have expired by now.
+    let revision = import::copy(shared, &source::connect(shared, args, url).await?).await?;
     lost.extend(losses::of_protections(shared, args, url).await);
     let mut lines = vec![
         format!(
@@ -103,7 +104,7 @@ pub(super) async fn order(shared: &Shared, user: &EtcdUser, order: Order) -> Res
         Order::Switch { .. } => {
             ("leading", "the cell is in charge; etcd is fenced, and kept current until `bramah etcd finish`")
         }
-        Order::SwitchBack | Order::Follow { .. } => {
+        Order::SwitchBack { .. } | Order::Follow { .. } => {
             ("following", "etcd is in charge, and the cell follows it")
         }
     };

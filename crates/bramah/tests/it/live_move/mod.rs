@@ -1,5 +1,6 @@
 //! `bramah etcd follow`, `switch` and `finish`. A second cell stands in for etcd; `cargo xtask conformance` uses the real one.
 
+mod hashing;
 mod lost_fence;
 mod mirrored;
 

@@ -19,7 +19,6 @@ use super::passage::Passage;
 use super::record::PATIENCE;
 use crate::admission::Charge;
 use crate::etcd::audit::Audited;
-use crate::etcd::door::MOVING;
 use crate::etcd::service::{Etcd, Handler};
 
 const LONG_BYTES: u64 = 256 << 10;
@@ -65,7 +64,7 @@ impl Etcd {
             matches!(call.0.0, Method::Range | Method::Txn | Method::Compact),
             Status::of(Code::Unavailable, "a switch is under way"),
         );
-        if link.phase.is_switching() {
+        if passage.is_held(link) {
             return Err(Failed::NotDone(held));
         }
         let etcd = self.linked.to(link.id, &link.addresses).await.map_err(Failed::NotDone)?;
@@ -90,7 +89,9 @@ impl Etcd {
 
     /// Holds a call until the phase is over.
     async fn outwait(&self, link: &Link, passage: &Passage) -> Result<(), Status> {
-        timeout_at(passage.deadline, self.until_turn_ends(link.turn)).await.map_err(|_| MOVING)
+        timeout_at(passage.deadline, self.until_turn_ends(link.turn))
+            .await
+            .map_err(|_| Error::Importing.into())
     }
 
     /// After a barrier: waits until the copy has all that etcd has acknowledged.
@@ -154,6 +155,7 @@ impl Etcd {
                 Some(done(response))
             }
             Operation::Grant { id, ttl } => {
+                passage.grants = Some(ttl.max(1));
                 let granted =
                     self.pass_on_call((LEASE_GRANT, &pb::LeaseGrantRequest { id, ttl }), passage).await?;
                 // The leader compares only the ids, so it would take this for an earlier lease with the same one.
@@ -196,7 +198,6 @@ impl Handler {
         let mut passage = Passage::new();
         let result = self.write_in_charge(&operation, &mut passage).await;
         let reply = match (&operation, &result) {
-            (_, Err(status)) if *status == Error::Importing.into() => return Err(MOVING),
             _ if !passage.is_repeated => return result,
             (&Operation::Grant { id, ttl }, Err(status)) if *status == Error::LeaseExists.into() => {
                 if self.etcd.has_shorter_lease(id, ttl) {

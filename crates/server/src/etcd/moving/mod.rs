@@ -9,6 +9,7 @@ mod members;
 mod leases;
 mod fence_checks;
 mod long_locks;
+mod pauses;
 mod passage;
 mod keep_alives;
 mod comparison;

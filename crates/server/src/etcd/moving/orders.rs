@@ -50,10 +50,12 @@ impl Handler {
         };
         let operation = match order {
             Order::Follow { addresses } => etcd.begin_move(addresses).await.map(|()| "etcd_follow"),
-            Order::Switch { force, no_root_certificate } => {
-                etcd.switch(&*link()?, force, no_root_certificate).await.map(|()| "etcd_switch")
+            Order::Switch { force, no_root_certificate, bcrypt_cost } => {
+                etcd.switch(&*link()?, force, no_root_certificate, bcrypt_cost).await.map(|()| "etcd_switch")
             }
-            Order::SwitchBack => etcd.switch_back(&*link()?).await.map(|()| "etcd_switch_back"),
+            Order::SwitchBack { bcrypt_cost } => {
+                etcd.switch_back(&*link()?, bcrypt_cost).await.map(|()| "etcd_switch_back")
+            }
             Order::Finish { discard, force } => {
                 etcd.finish(etcd.link().as_deref(), discard, force).await.map(|()| "etcd_finish")
             }
@@ -111,7 +113,13 @@ impl Etcd {
         Err(refusal(obstacle))
     }
 
-    async fn switch(&self, link: &Link, force: bool, no_root_certificate: bool) -> Result<(), Status> {
+    async fn switch(
+        &self,
+        link: &Link,
+        force: bool,
+        no_root_certificate: bool,
+        bcrypt_cost: Option<u32>,
+    ) -> Result<(), Status> {
         match link.phase {
             Phase::Following => {}
             Phase::Preparing | Phase::Switching | Phase::Leading | Phase::Returning => return Ok(()),
@@ -132,6 +140,7 @@ impl Etcd {
                 "users or roles were changed in etcd, by hand or by `bramah etcd unfence`; run `bramah etcd finish --discard`, and follow again",
             ));
         }
+        self.note_bcrypt_cost(link, bcrypt_cost, force).await?;
         self.check_both_sides().await?;
         let found = if force { Vec::new() } else { direct_clients(&etcd.outside, etcd.has_tls).await };
         if !found.is_empty() {
@@ -148,11 +157,13 @@ impl Etcd {
         self.enter(link.turn, Phase::Preparing, "").await
     }
 
-    async fn switch_back(&self, link: &Link) -> Result<(), Status> {
+    async fn switch_back(&self, link: &Link, bcrypt_cost: Option<u32>) -> Result<(), Status> {
         match link.phase {
             Phase::Following | Phase::Draining | Phase::Opening => Ok(()),
             Phase::Preparing | Phase::Switching => self.enter(link.turn, Phase::Opening, "").await,
             Phase::Leading => {
+                // The passwords in the cell are older than the switch, and so refute nothing.
+                self.note_bcrypt_cost(link, bcrypt_cost, true).await?;
                 self.check_both_sides().await?;
                 self.enter(link.turn, Phase::Draining, "").await
             }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use bramah_cell::internal::Backoff;
 use bramah_etcd::{Code, Status};
-use bramah_machine::internal::moving::Link;
+use bramah_machine::internal::moving::{Link, Phase};
 use tokio::time::{Instant, timeout};
 
+use super::pauses::shortest_safe_ttl;
 use super::record::PATIENCE;
 use crate::etcd::service::Etcd;
 use crate::etcd::writer::CALL_LIMIT;
@@ -19,6 +20,8 @@ pub(super) struct Passage {
     pub(super) deadline: Instant,
     /// etcd may have done it for a lease already.
     pub(super) is_repeated: bool,
+    /// The time to live of the lease that it grants.
+    pub(super) grants: Option<i64>,
     member_limit: Duration,
     backoff: Backoff,
 }
@@ -26,7 +29,13 @@ pub(super) struct Passage {
 impl Passage {
     pub(super) fn new() -> Passage {
         let (deadline, backoff) = (Instant::now() + CALL_LIMIT, Backoff::up_to(LOOK_EVERY));
-        Passage { deadline, is_repeated: false, member_limit: MEMBER_LIMIT, backoff }
+        Passage { deadline, is_repeated: false, grants: None, member_limit: MEMBER_LIMIT, backoff }
+    }
+
+    /// Whether the call must wait for the end of this phase.
+    pub(super) fn is_held(&self, link: &Link) -> bool {
+        let is_too_short = |ttl| ttl < shortest_safe_ttl(link.bcrypt_cost);
+        link.phase.is_switching() || (link.phase == Phase::Preparing && self.grants.is_some_and(is_too_short))
     }
 
     pub(super) fn time_left(&self) -> Duration {

@@ -17,8 +17,8 @@ use tokio::time::{Instant, timeout};
 use super::comparison::has_same_revision;
 use super::fence_checks::LOST_FENCE;
 use super::leases::{self, AT_ONCE, LEASE_PAUSE};
-use super::messages;
 use super::record::{OVERTAKEN, PATIENCE, Worked};
+use super::{messages, pauses};
 use crate::etcd::service::Etcd;
 
 /// How many revisions are taken from one view of the keyspace, which keeps memory.
@@ -163,6 +163,9 @@ impl Etcd {
         let renewed = leases::renew(standby.etcd, &Vec::from_iter(standby.leases.iter().copied())).await?;
         if renewed.iter().any(|(id, ttl)| keyspace.leases().get(*id).is_some_and(|own| *ttl < own.ttl)) {
             return Err(OVERTAKEN.into());
+        }
+        if let Some(danger) = pauses::danger(link, &renewed) {
+            return Ok(self.enter(link.turn, Phase::Leading, danger).await?);
         }
         match standby.etcd.header().await?.revision {
             revision if revision == standby.revision => Ok(self.enter(link.turn, Phase::Opening, "").await?),

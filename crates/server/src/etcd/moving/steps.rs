@@ -12,8 +12,8 @@ use bramah_machine::internal::moving::{Link, MoveStep, Phase};
 use bramah_machine::planted::{self, Bug};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::leases;
 use super::record::{PATIENCE, explained, refusal};
+use super::{leases, pauses};
 use crate::etcd::service::Etcd;
 use crate::etcd::writer::CALL_LIMIT;
 use crate::front::LOOK_EVERY;
@@ -107,7 +107,7 @@ impl Etcd {
         let (began, mut backoff) = (Instant::now(), Backoff::up_to(LOOK_EVERY));
         loop {
             let result = match link.phase {
-                Phase::Preparing => self.prepare(link.turn).await,
+                Phase::Preparing => self.prepare(link).await,
                 Phase::Switching => self.take_over(link.turn).await,
                 Phase::Opening => self.open(link).await,
                 Phase::Returning => self.return_from_restart(link).await,
@@ -136,13 +136,17 @@ impl Etcd {
     }
 
     /// Does all that calls need not wait for.
-    async fn prepare(&self, turn: u64) -> Result<(), Status> {
+    async fn prepare(&self, link: &Link) -> Result<(), Status> {
+        let turn = link.turn;
         let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
         if !standing(&etcd.inside, etcd.id).await?.is_own() {
             return self.enter(turn, Phase::Opening, TAKEN).await;
         }
         // None may be about to expire. An id may also have been granted again, with another time to live.
         let renewed = leases::renew(&etcd.inside, &Vec::from_iter(leases::ids(&etcd.inside).await?)).await?;
+        if let Some(danger) = pauses::danger(link, &renewed) {
+            return self.enter(turn, Phase::Opening, danger).await;
+        }
         let ours = self.linked_keyspace()?.1.leases().clone();
         let changed =
             renewed.into_iter().filter(|(id, ttl)| *ttl > 0 && ours.get(*id).is_none_or(|it| it.ttl != *ttl));

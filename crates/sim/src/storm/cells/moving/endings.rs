@@ -19,7 +19,8 @@ use crate::storm::disk::HostDisk;
 use crate::storm::keyspace::{Connection, through_fence};
 use crate::storm::{CONVERGENCE_LIMIT_MS, Storm};
 
-const SWITCH: Order = Order::Switch { force: true, no_root_certificate: false };
+const SWITCH: Order = Order::Switch { force: true, no_root_certificate: false, bcrypt_cost: None };
+const SWITCH_BACK: Order = Order::SwitchBack { bcrypt_cost: None };
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// For how long a side that must refuse writes is tried.
@@ -70,7 +71,7 @@ impl Storm {
     fn lose_moving_cell(&mut self) {
         let first = self.phase_of_move();
         if first == Some(Phase::Following) || self.random.random_bool(0.5) {
-            self.give_order(if first == Some(Phase::Following) { SWITCH } else { Order::SwitchBack });
+            self.give_order(if first == Some(Phase::Following) { SWITCH } else { SWITCH_BACK });
             self.wait_until(TRIAL_MS, |it| it.phase_of_move() != first);
             self.run_for_any(0..600);
             self.engine.kill(*self.applications.last().expect("the order has a machine"));

@@ -147,11 +147,14 @@ async fn switch_back_and_forth(application: Application, operator: Arc<Operator>
     let Operator { switches, pause_ms, is_patient } = &*operator;
     let (mut connection, mut random) =
         (Connection::new(&application, 0), StdRng::seed_from_u64(application.seed));
-    let orders = [Order::Switch { force: true, no_root_certificate: false }, Order::SwitchBack]
-        .map(|order| order.request());
     while !application.stopping.load(Relaxed) {
-        let order = &orders[switches.load(Relaxed) as usize % orders.len()];
-        if send(&mut connection, order).await.is_ok() {
+        // With this cost, short leases make the cell give the switch up, and their grants wait.
+        let bcrypt_cost = (!is_patient.load(Relaxed) && random.random_ratio(1, 4)).then_some(12);
+        let order = match switches.load(Relaxed) % 2 {
+            0 => Order::Switch { force: true, no_root_certificate: false, bcrypt_cost },
+            _ => Order::SwitchBack { bcrypt_cost },
+        };
+        if send(&mut connection, &order.request()).await.is_ok() {
             switches.fetch_add(1, Relaxed);
         }
         let pause_ms =
