@@ -15,7 +15,7 @@ use prost::Message;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::framing::{Deframer, decode, frame};
-use crate::methods::{Method, Typed};
+use crate::methods::Typed;
 use crate::status::{Code, Status};
 
 /// How much the server may send ahead on one stream, and on the connection.
@@ -97,7 +97,16 @@ impl Client {
         method: Typed<Q, R>,
         request: &Q,
     ) -> Result<R, Status> {
-        let mut responses = self.download(method, request).await?;
+        self.call_at(method.0.path(), request).await
+    }
+
+    /// The same for a method that a cell does not have.
+    pub(crate) async fn call_at<Q: Message, R: Message + Default>(
+        &self,
+        path: &'static str,
+        request: &Q,
+    ) -> Result<R, Status> {
+        let mut responses = self.download_at(path, request).await?;
         let response =
             responses.next().await?.ok_or(Status::of(Code::Internal, "the server sent no response"))?;
         responses.next().await.map(|_| response)
@@ -112,7 +121,15 @@ impl Client {
         method: Typed<Q, R>,
         request: &Q,
     ) -> Result<Responses<R>, Status> {
-        let (mut requests, responses) = self.open(method).await?;
+        self.download_at(method.0.path(), request).await
+    }
+
+    async fn download_at<Q: Message, R>(
+        &self,
+        path: &'static str,
+        request: &Q,
+    ) -> Result<Responses<R>, Status> {
+        let (mut requests, responses) = self.open_at::<Q, R>(path).await?;
         // If the server has refused the call already, the responses say why.
         let _ = requests.0.send_data(frame(request), true);
         Ok(responses)
@@ -123,8 +140,12 @@ impl Client {
     /// # Errors
     /// If the connection has failed.
     pub async fn open<Q, R>(&self, method: Typed<Q, R>) -> Result<(Requests<Q>, Responses<R>), Status> {
+        self.open_at(method.0.path()).await
+    }
+
+    async fn open_at<Q, R>(&self, path: &'static str) -> Result<(Requests<Q>, Responses<R>), Status> {
         let mut calls = self.calls.clone().ready().await.map_err(broken)?;
-        let (head, requests) = calls.send_request(self.head(method.0)?, false).map_err(broken)?;
+        let (head, requests) = calls.send_request(self.head(path)?, false).map_err(broken)?;
         let responses = Responses {
             head,
             body: None,
@@ -136,12 +157,11 @@ impl Client {
         Ok((Requests(requests, PhantomData), responses))
     }
 
-    fn head(&self, method: Method) -> Result<http::Request<()>, Status> {
+    fn head(&self, path: &'static str) -> Result<http::Request<()>, Status> {
         let uri = Uri::builder().scheme(Scheme::HTTP).authority(self.authority.clone());
         let mut head = http::Request::new(());
         *head.method_mut() = http::Method::POST;
-        *head.uri_mut() =
-            uri.path_and_query(PathAndQuery::from_static(method.path())).build().map_err(broken)?;
+        *head.uri_mut() = uri.path_and_query(PathAndQuery::from_static(path)).build().map_err(broken)?;
         let headers = head.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(TE, HeaderValue::from_static("trailers"));

@@ -1,5 +1,6 @@
 //! A live move from etcd and back, while clients work and leaders are killed on both sides.
 
+use std::path::PathBuf;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
@@ -9,11 +10,11 @@ use anyhow::{Context, Result, ensure};
 use super::control::{Control, contains};
 use super::history::History;
 use super::pair::Pair;
-use crate::go_programs;
 use crate::suite::programs::{new_folder, read, within};
 use crate::suite::setting::{Setting, on_path};
 use crate::suite::stores::{Cluster, Store};
 use crate::suite::tally::Tally;
+use crate::{go_programs, http};
 
 /// How long clients write to etcd as fast as it lets them.
 const FULL_LOAD: Duration = Duration::from_secs(10);
@@ -31,7 +32,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     drop(pair);
 
     let older = setting.with_go(go_programs::older_etcds)?;
-    let is_oldest = |etcd: &std::path::PathBuf| {
+    let is_oldest = |etcd: &PathBuf| {
         Command::new(etcd)
             .arg("--version")
             .output()
@@ -69,10 +70,41 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         }
         move_there_and_back(&setting, &mut pair, &name, tally)?;
         drop(pair);
+        if minor == 4 {
+            let setting = Setting {
+                folder: setting.folder.join("upgraded"),
+                ..Setting::new(&setting.root, &setting.store)
+            };
+            move_during_upgrade(&setting, program.clone(), older.join("etcd-3.5"), tally)?;
+        }
         let setting = Setting { folder: setting.folder.join("slow"), ..setting };
         move_from_slow_etcd(&setting, &Store::Etcd(program), minor, tally)?;
     }
     Ok(())
+}
+
+/// The cell first talks to the only member that runs etcd 3.5. Some of its calls would crash the others, or empty their passwords.
+fn move_during_upgrade(setting: &Setting, old: PathBuf, new: PathBuf, tally: &mut Tally) -> Result<()> {
+    let mut etcd = Cluster::start(&Store::Etcd(old), &setting.folder.join("etcd"), 3)?;
+    etcd.store = Store::Etcd(new);
+    etcd.restart(0)?;
+    let mut pair = Pair::follow(setting, etcd)?;
+    tally.step("an etcd that is half upgraded from 3.4 gets the same fence at all members", || {
+        pair.order("switch --bcrypt-cost 10")?;
+        for member in 0..3 {
+            let control = Control::new(setting, pair.etcd.address(member))?;
+            control.fails("put straggler 1", "user name is empty")?;
+            control.with_flags("--user bramah-fence:conformance").run("get straggler")?;
+        }
+        pair.order("switch --back").and_then(|_| pair.etcd.all_alive())
+    })?;
+    tally.step("the move goes on after the upgrade", || {
+        (1..3).try_for_each(|member| pair.etcd.restart(member))?;
+        // The version of the cluster follows within seconds.
+        within(60, || contains(&http::get_text(pair.etcd.address(0), "/version")?, r#""etcdcluster":"3.5"#))?;
+        pair.until_current()?;
+        pair.order("switch").map(drop)
+    })
 }
 
 /// This etcd takes about as long to hash a password as the shortest lease lasts. In the end it loses its data.

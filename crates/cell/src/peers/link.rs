@@ -52,6 +52,8 @@ pub struct LinkStatus {
     pub since: Duration,
     /// The mean round-trip time of the last seconds; `None` if there was no answer.
     pub round_trip: Option<Duration>,
+    /// The fastest of these round trips, which a busy machine does not prolong.
+    pub fastest_round_trip: Option<Duration>,
     /// The slowest round trip of the last minute.
     pub slowest_round_trip: Duration,
     /// How often the link has come up.
@@ -253,6 +255,7 @@ impl Link {
             lookup_problem: self.lookup_problem.lock().clone(),
             since: state.up.as_ref().map_or_else(|down| down.since.elapsed(), Instant::elapsed),
             round_trip: round_trips.mean(),
+            fastest_round_trip: round_trips.fastest(),
             slowest_round_trip: round_trips.slowest(),
             connects: state.connects,
             stall_percent: round_trips.stalls().percent(),

@@ -15,7 +15,7 @@ use crate::methods::{
     AUTH_DISABLE, AUTH_ENABLE, AUTH_STATUS, ROLE_ADD, ROLE_DELETE, ROLE_GET, ROLE_GRANT_PERMISSION,
     ROLE_LIST, ROLE_REVOKE_PERMISSION, USER_DELETE, USER_GET, USER_LIST, USER_REVOKE_ROLE,
 };
-use crate::{Code, Status, pb};
+use crate::{Status, pb};
 
 /// The name of the user as which an operator passes the fence, and of the role that records how to undo it.
 pub const NAME: &str = "bramah-fence";
@@ -83,16 +83,17 @@ async fn revoke(etcd: &Upstream, name: String, role: String) -> Result<(), Statu
 
 /// The revision of etcd's Auth; 0 for etcd 3.4, which does not tell it.
 pub async fn auth_revision(etcd: &Upstream) -> Result<u64, Status> {
-    match etcd.call(AUTH_STATUS, &pb::Empty {}).await {
-        Err(status) if status.code == Code::Unimplemented => Ok(0),
-        result => Ok(result?.auth_revision),
+    match etcd.is_oldest_version().await? {
+        true => Ok(0),
+        false => Ok(etcd.call(AUTH_STATUS, &pb::Empty {}).await?.auth_revision),
     }
 }
 
 /// Whether etcd has the users and roles of this Auth, which it had at this revision.
 pub async fn has_auth(etcd: &Upstream, auth: &Auth, revision: u64) -> Result<bool, Status> {
     let now = auth_revision(etcd).await?;
-    if now != 0 {
+    // etcd may have been upgraded since.
+    if now != 0 && revision != 0 {
         return Ok(now == revision);
     }
     let (mut users, roles) =

@@ -9,6 +9,7 @@
 )]
 
 mod order;
+mod version;
 mod upstream;
 mod cell_user;
 pub mod fence;
@@ -22,4 +23,4 @@ pub use direct_clients::{direct_clients, is_used_by_cell};
 pub use members::{address_of, advertised};
 pub use order::Order;
 pub use standing::{Standing, abandon, block_writes, clean_up, is_prepared, standing};
-pub use upstream::{Failed, Login, Upstream, Versions, is_denial, unless};
+pub use upstream::{Failed, Login, Upstream, is_denial, unless};

@@ -6,12 +6,12 @@ use std::time::Duration;
 use bramah_machine::keyspace::Error;
 use bramah_wire::transport::Transport;
 use futures_util::StreamExt;
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use prost::Message;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
+use super::version::{Version, version_at};
 use crate::methods::{AUTHENTICATE, RANGE, STATUS, Typed, USER_LIST};
 use crate::{Client, Code, Status, pb};
 
@@ -29,6 +29,12 @@ const PROBE_PAUSE: Duration = Duration::from_millis(250);
 const TRIES: usize = 4;
 
 const SILENT: Status = Status::of(Code::Unavailable, "etcd did not answer in time");
+const HALF_UPGRADED: Status =
+    Status::of(Code::Unavailable, "no member with etcd 3.4 answers; complete the upgrade of etcd");
+const SLOW_HASH: Status = Status::of(
+    Code::Unavailable,
+    "etcd did not store a password in time; if it runs with a raised --bcrypt-cost, lower that",
+);
 
 /// A user and its password. `None` relies on the client certificate.
 pub type Login = Option<(String, String)>;
@@ -51,21 +57,6 @@ impl From<Failed> for Status {
     }
 }
 
-/// What the members of an etcd run.
-#[derive(Clone, Copy, Debug)]
-pub enum Versions {
-    /// etcd 3.4.
-    Oldest,
-    /// etcd 3.5 or newer.
-    Newer,
-    /// Both, as during an upgrade.
-    Mixed,
-}
-
-fn is_oldest(status: &pb::StatusResponse) -> bool {
-    status.version.starts_with("3.4.")
-}
-
 /// An etcd, and the identities with which to use it.
 #[derive(Clone)]
 pub struct Upstream {
@@ -83,6 +74,8 @@ struct Current {
     token: Option<String>,
     /// Whether it does without a login, until etcd denies a call.
     is_anonymous: bool,
+    /// Whether no member runs etcd 3.4. There is no way back to that version.
+    is_upgraded: bool,
 }
 
 impl std::fmt::Debug for Upstream {
@@ -350,17 +343,28 @@ impl Upstream {
         Ok(self.call_within((method, request), ANSWER_LIMIT).await?)
     }
 
-    /// The same for a call that hashes a password.
+    /// Makes a call that hashes a password, once. While any member runs etcd 3.4, such a member must take the call, because a newer one
+    /// would pass on only the hash, and the others would store an empty password.
     pub(super) async fn call_hashing<Q: Message>(
         &self,
         method: Typed<Q, pb::Done>,
         request: &Q,
     ) -> Result<(), Status> {
-        let client = self.client().await?;
-        match while_answering(&client, self.call_within((method, request), HASH_LIMIT)).await {
-            Some(result) => Ok(result.map(drop)?),
-            None => Err(self.failed(&client, SILENT).into()),
+        let mut failure = SILENT;
+        for _ in 0..TRIES + self.addresses.len() {
+            let (client, version) = self.member_with_version().await?;
+            if version == Version::AheadOfOthers {
+                failure = self.failed(&client, HALF_UPGRADED).into();
+                continue;
+            }
+            match while_answering(&client, self.attempt(&client, (method, request), HASH_LIMIT)).await {
+                Some(Err(Failed::NotDone(status))) => failure = status,
+                Some(Err(Failed::Unknown(status))) if status == Status::TIMED_OUT => return Err(SLOW_HASH),
+                Some(result) => return Ok(result.map(drop)?),
+                None => return Err(self.failed(&client, SILENT).into()),
+            }
         }
+        Err(failure)
     }
 
     /// The request whose header has the revision of the latest acknowledged write.
@@ -373,26 +377,30 @@ impl Upstream {
         Ok(self.call(RANGE, &Upstream::any_read()).await?.header.unwrap_or_default())
     }
 
-    /// Whether it is etcd 3.4, which cannot set the hash of a password.
+    /// Whether any member runs etcd 3.4, which cannot set the hash of a password, and crashes if another is asked for the state of Auth.
     pub async fn is_oldest_version(&self) -> Result<bool, Status> {
-        Ok(is_oldest(&self.call(STATUS, &pb::Empty {}).await?))
+        Ok(self.member_with_version().await?.1 != Version::Newer)
     }
 
-    /// The same for all members that answer.
-    pub async fn versions(&self) -> Result<Versions, Status> {
-        let own = self.is_oldest_version().await?;
-        let token = self.client().await?.token.clone();
-        let ask = async |address: &String| {
-            let mut client = Client::connect(&*self.transport, address).await.ok()?;
-            (client.label, client.token) = (Some(LABEL), token.clone());
-            client.call(STATUS, &pb::Empty {}).await.ok()
-        };
-        let answers = join_all(self.addresses.iter().map(|it| timeout(ANSWER_LIMIT, ask(it)))).await;
-        Ok(match answers.iter().flatten().flatten().any(|it| is_oldest(it) != own) {
-            true => Versions::Mixed,
-            false if own => Versions::Oldest,
-            false => Versions::Newer,
-        })
+    async fn member_with_version(&self) -> Result<(Arc<Client>, Version), Status> {
+        let mut failure = SILENT;
+        for _ in 0..TRIES {
+            let client = self.client().await?;
+            if self.current.lock().await.is_upgraded {
+                return Ok((client, Version::Newer));
+            }
+            match timeout(ANSWER_LIMIT, version_at(&client)).await.unwrap_or(Err(SILENT)) {
+                Ok(version) => {
+                    self.current.lock().await.is_upgraded |= version == Version::Newer;
+                    return Ok((client, version));
+                }
+                Err(status) => match self.failed(&client, status) {
+                    Failed::NotDone(status) => failure = status,
+                    failed => return Err(failed.into()),
+                },
+            }
+        }
+        Err(failure)
     }
 }
 

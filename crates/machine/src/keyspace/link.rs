@@ -34,6 +34,8 @@ pub struct Link {
     pub id: u64,
     /// The cost with which etcd hashes passwords, if it serves nobody meanwhile.
     pub bcrypt_cost: Option<u32>,
+    /// The shortest time to live that survives the present switch.
+    pub shortest_ttl: i64,
 }
 
 impl Link {

@@ -52,8 +52,8 @@ pub enum MoveStep {
     SetLockTtl(i64),
     /// Records the addresses that the members of etcd advertise now.
     SetMembers(Vec<String>),
-    /// Records the cost of etcd's hashes.
-    SetBcryptCost(Option<u32>),
+    /// Records how long the next switch may delay keep-alives.
+    SetPauses { bcrypt_cost: Option<u32>, shortest_ttl: i64 },
 }
 
 impl Move {
@@ -103,7 +103,9 @@ impl Move {
             MoveStep::Compared { difference, .. } => link.difference = difference,
             MoveStep::SetAuthRevision(revision) => link.auth_revision = revision,
             MoveStep::SetMembers(advertised) => link.follow_members(advertised),
-            MoveStep::SetBcryptCost(cost) => link.bcrypt_cost = cost,
+            MoveStep::SetPauses { bcrypt_cost, shortest_ttl } => {
+                (link.bcrypt_cost, link.shortest_ttl) = (bcrypt_cost, shortest_ttl)
+            }
             MoveStep::SetLockTtl(ttl) => {
                 link.lock_ttl = link.lock_ttl.max(ttl);
                 match link.phase {
@@ -240,6 +242,7 @@ impl State {
                     advertised,
                     id: turn,
                     bcrypt_cost: None,
+                    shortest_ttl: 0,
                 };
                 self.set_etcd_link(Some(link));
                 return Ok(());

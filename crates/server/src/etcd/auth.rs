@@ -10,14 +10,12 @@ use bramah_machine::keyspace::{Access, Auth, AuthChange, Error, Grant, KeyRange,
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::passwords::matches;
 use super::service::Handler;
 use crate::identity::etcd_tokens;
 
 /// The cost of bcrypt, as in etcd.
 const COST: u32 = 10;
-
-/// An imported hash with a higher cost is never tried, because it would keep all others from signing in.
-const MAX_COST: u32 = 15;
 
 /// How long a password waits for its turn: long enough for a thousand clients that start together. They do not retry.
 const HASHING_LIMIT: Duration = Duration::from_secs(60);
@@ -152,10 +150,4 @@ impl Handler {
         let (auth, header) = self.read_auth(|access| access.permit_administration()).await?;
         Ok(pb::RolesResponse { header, roles: auth.roles().map(|(name, _)| name.to_owned()).collect() })
     }
-}
-
-fn matches(password: &str, hash: &[u8]) -> bool {
-    let hash = str::from_utf8(hash).unwrap_or_default();
-    let is_affordable = hash.parse::<bcrypt::HashParts>().is_ok_and(|parts| parts.get_cost() <= MAX_COST);
-    is_affordable && bcrypt::verify(password, hash).unwrap_or(false)
 }

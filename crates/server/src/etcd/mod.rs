@@ -30,6 +30,7 @@ mod keep_alives;
 mod lease_pacing;
 mod write_delay;
 mod room;
+mod passwords;
 mod linked;
 mod service;
 mod door;

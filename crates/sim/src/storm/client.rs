@@ -63,7 +63,7 @@ impl Application {
         if self.uses_keyspace {
             others.spawn(keyspace::work(self.clone(), seed(CONTENDERS + 3), true));
             others.spawn(keyspace::watch(self.clone(), seed(CONTENDERS + 4)));
-            others.spawn(keyspace::hold_leases(self.clone(), seed(CONTENDERS + 5)));
+            others.spawn(keyspace::hold_leases(self.clone(), seed(CONTENDERS + 5), keyspace::SHORTEST_TTL));
         }
         working.join_all().await;
         others.shutdown().await;

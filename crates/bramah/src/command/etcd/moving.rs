@@ -77,7 +77,7 @@ async fn send(shared: &Shared, user: &EtcdUser, order: &Order) -> Result<(), Fai
     };
     Err(match cell.failure(&status) {
         failure if is_denied(&status) => {
-            failure.with_next("give an administrator's --token-file or --cert-file; with etcd's Auth, --user and --password-file of a user with the role root also do")
+            failure.with_next("give the --token-file or --cert-file of a superuser, or of an administrator that the ACL `etcd` lists; with etcd's Auth, `switch` and `finish` also take --user and --password-file of a user with the role root")
         }
         failure if failure.exit == Exit::Unavailable => {
             Failure { exit: Exit::Unknown, ..failure }.with_next("repeat the command")

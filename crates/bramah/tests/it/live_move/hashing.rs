@@ -20,13 +20,20 @@ fn a_switch_is_given_up_before_hashes_could_cost_a_lease() {
 }
 
 #[test]
-fn a_stored_password_refutes_a_cost_that_is_too_low() {
+fn a_wrong_password_of_root_is_refused_although_auth_is_disabled() {
     let (_etcd, cell) = following_after(|etcd| {
-        let user = pb::UserAddRequest { name: "u".into(), password: "p".into(), ..Default::default() };
-        call(etcd, methods::USER_ADD, user).unwrap();
+        let root = pb::UserAddRequest { name: "root".into(), password: "right".into(), ..Default::default() };
+        call(etcd, methods::USER_ADD, root).unwrap();
     });
-    assert_fails(&cell.run(&["etcd", "switch", "--bcrypt-cost", "9"]), 1, &["bcrypt cost 10", "--force"]);
-    assert_eq!(cell.json(&["etcd", "switch", "--bcrypt-cost", "9", "--force"])["state"], "leading");
+    let switch = || cell.run(&["etcd", "switch", "--force", "--bcrypt-cost", "10"]);
+    let write =
+        |password| std::fs::write(cell.folder.path().join("credentials/_etcd/password"), password).unwrap();
+    write("wrong");
+    assert_fails(&switch(), 1, &["_etcd/password is not the password that root had"]);
+    write("right");
+    assert!(switch().status.success());
+    write("wrong");
+    assert_fails(&cell.run(&["etcd", "switch", "--back", "--bcrypt-cost", "10"]), 1, &["_etcd/password"]);
 }
 
 /// Guarantee V-6.

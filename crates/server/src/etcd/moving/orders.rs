@@ -40,7 +40,7 @@ impl Handler {
         self.permit_administering_tree().map_err(|_| NOT_AN_ADMINISTRATOR)?;
         if self.cell().read(State::version) < LAPSE_VERSION {
             return Err(refusal(
-                "a live move needs cell version 6: upgrade all replicas, and remove `hold_version`",
+                "a live move needs cell version 6: upgrade all replicas, and remove `hold_version`; a new cell has it after some seconds",
             ));
         }
         let link = || {
@@ -140,7 +140,7 @@ impl Etcd {
                 "users or roles were changed in etcd, by hand or by `bramah etcd unfence`; run `bramah etcd finish --discard`, and follow again",
             ));
         }
-        self.note_bcrypt_cost(link, bcrypt_cost, force).await?;
+        self.note_pauses(link, bcrypt_cost).await?;
         self.check_both_sides().await?;
         let found = if force { Vec::new() } else { direct_clients(&etcd.outside, etcd.has_tls).await };
         if !found.is_empty() {
@@ -162,8 +162,8 @@ impl Etcd {
             Phase::Following | Phase::Draining | Phase::Opening => Ok(()),
             Phase::Preparing | Phase::Switching => self.enter(link.turn, Phase::Opening, "").await,
             Phase::Leading => {
-                // The passwords in the cell are older than the switch, and so refute nothing.
-                self.note_bcrypt_cost(link, bcrypt_cost, true).await?;
+                self.note_pauses(link, bcrypt_cost).await?;
+                self.check_root_password().await?;
                 self.check_both_sides().await?;
                 self.enter(link.turn, Phase::Draining, "").await
             }

@@ -7,7 +7,6 @@ use bramah_etcd::{Code, Status};
 use bramah_machine::internal::moving::{Link, Phase};
 use tokio::time::{Instant, timeout};
 
-use super::pauses::shortest_safe_ttl;
 use super::record::PATIENCE;
 use crate::etcd::service::Etcd;
 use crate::etcd::writer::CALL_LIMIT;
@@ -34,7 +33,7 @@ impl Passage {
 
     /// Whether the call must wait for the end of this phase.
     pub(super) fn is_held(&self, link: &Link) -> bool {
-        let is_too_short = |ttl| ttl < shortest_safe_ttl(link.bcrypt_cost);
+        let is_too_short = |ttl| ttl < link.shortest_ttl;
         link.phase.is_switching() || (link.phase == Phase::Preparing && self.grants.is_some_and(is_too_short))
     }
 

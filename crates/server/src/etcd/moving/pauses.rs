@@ -1,14 +1,17 @@
-//! Keeps a switch from costing a lease while etcd 3.4 hashes passwords (guarantee V-6).
+//! Keeps a switch from delaying keep-alives for so long that it costs a lease (guarantee V-6).
 //!
-//! That version hashes while it applies its log, and renews no lease meanwhile. It does not tell its cost, and the first hash is as
-//! dangerous as any, so the operator states the cost. Shorter leases than that allows end the switch before the first hash.
+//! Two things delay them. A keep-alive begins again when the phase changes, which takes round trips between the replicas. And etcd 3.4
+//! hashes passwords while it applies its log. It does not tell its cost, and the first hash is as dangerous as any, so the operator
+//! states the cost.
+
+use std::time::Duration;
 
 use bramah_etcd::Status;
-use bramah_etcd::moving::Versions;
 use bramah_machine::internal::moving::{Link, MoveStep};
 use bramah_machine::keyspace::Auth;
 
 use super::record::refusal;
+use crate::etcd::passwords;
 use crate::etcd::service::Etcd;
 
 /// etcd's default cost, and how long a slow server hashes with it. Each further step doubles the time.
@@ -18,58 +21,59 @@ const DEFAULT_HASH_MS: u64 = 100;
 /// A keep-alive waits for at most four new passwords, including that of a switch that is given up, and for one sign-in.
 const HASHES: u64 = 5;
 
-const MIXED: &str = "some members of etcd run 3.4 and some a newer version, and they would not agree on new passwords; complete etcd's upgrade first";
-const UNSTATED: &str = "etcd 3.4 renews no lease while it hashes a password, and does not tell how long that takes; give its --bcrypt-cost, which is 10 by default";
+/// It is also tried in up to three phases, with two round trips each.
+const ROUND_TRIPS: u64 = 6;
 
-/// The shortest time to live, in seconds, that survives a switch. Clients renew after a third of it, so this leaves them another.
-pub(super) fn shortest_safe_ttl(bcrypt_cost: Option<u32>) -> i64 {
-    let pause_ms = |cost: u32| (HASHES * DEFAULT_HASH_MS) << cost.min(31) >> DEFAULT_COST;
-    bcrypt_cost.map_or(0, |cost| (3 * pause_ms(cost)).div_ceil(1_000) as i64)
+/// Clients renew after a third of the time to live, so each of the two pauses may take another.
+fn ttl_for(pause_ms: u64) -> i64 {
+    (3 * pause_ms).div_ceil(1_000) as i64
+}
+
+fn ttl_for_hashes(bcrypt_cost: Option<u32>) -> i64 {
+    bcrypt_cost.map_or(0, |cost| ttl_for((HASHES * DEFAULT_HASH_MS) << cost.min(31) >> DEFAULT_COST))
+}
+
+/// The shortest time to live, in seconds, that survives a switch.
+fn shortest_ttl(bcrypt_cost: Option<u32>, round_trip: Duration) -> i64 {
+    ttl_for_hashes(bcrypt_cost).max(ttl_for(ROUND_TRIPS * round_trip.as_millis() as u64))
 }
 
 /// Why the switch must be given up, given the times to live of etcd's leases. No shorter lease may be granted afterwards.
 pub(super) fn danger(link: &Link, leases: &[(i64, i64)]) -> Option<String> {
-    let (cost, safe) = (link.bcrypt_cost?, shortest_safe_ttl(link.bcrypt_cost));
+    let safe = link.shortest_ttl;
     let shortest = leases.iter().map(|(_, ttl)| *ttl).filter(|ttl| (1..safe).contains(ttl)).min()?;
-    Some(format!(
-        "a lease of {shortest} s could expire while etcd hashes passwords with cost {cost}; stop the clients whose leases are shorter than {safe} s, or restart etcd's members with a lower --bcrypt-cost"
+    let stop = format!("stop the clients whose leases are shorter than {safe} s");
+    Some(match link.bcrypt_cost.filter(|_| ttl_for_hashes(link.bcrypt_cost) == safe) {
+        Some(cost) => format!(
+            "a lease of {shortest} s could expire while etcd hashes passwords with cost {cost}; {stop}, or restart etcd's members with a lower --bcrypt-cost and give that to this command"
+        ),
+        None => format!("a lease of {shortest} s could expire, because the replicas are far apart; {stop}"),
+    })
+}
+
+fn unstated_cost(auth: &Auth) -> Status {
+    let stored = auth.users().filter_map(|(_, user)| passwords::cost(user.password.as_ref()?)).max();
+    let hint = match stored.filter(|cost| *cost > DEFAULT_COST) {
+        Some(cost) => format!("was {cost} when a password was set"),
+        None => format!("is {DEFAULT_COST} by default"),
+    };
+    refusal(format_args!(
+        "etcd 3.4 renews no lease while it hashes a password, and does not tell how long that takes; give its --bcrypt-cost, which {hint}"
     ))
 }
 
-fn highest_cost(auth: &Auth) -> Option<u32> {
-    let cost = |hash: &[u8]| Some(str::from_utf8(hash).ok()?.parse::<bcrypt::HashParts>().ok()?.get_cost());
-    auth.users().filter_map(|(_, user)| cost(user.password.as_ref()?)).max()
-}
-
-/// The cost to reckon with. `stated` is that of this order, and `known` that of an earlier one.
-fn chosen_cost(versions: Versions, stated: Option<u32>, known: Option<u32>) -> Result<Option<u32>, Status> {
-    match versions {
-        Versions::Mixed => Err(refusal(MIXED)),
-        Versions::Oldest => stated.or(known).map(Some).ok_or_else(|| refusal(UNSTATED)),
-        Versions::Newer => Ok(stated),
-    }
-}
-
 impl Etcd {
-    /// Records the cost for the next switch. Stored passwords can refute the operator's word, unless `force` is set.
-    pub(super) async fn note_bcrypt_cost(
-        &self,
-        link: &Link,
-        stated: Option<u32>,
-        force: bool,
-    ) -> Result<(), Status> {
-        let stored = self.front.cell.read(|state| highest_cost(state.keyspace().auth()));
-        if let Some((stated, stored)) =
-            stated.zip(stored).filter(|(stated, stored)| stated < stored && !force)
-        {
-            return Err(refusal(format_args!(
-                "etcd has a password with bcrypt cost {stored}; if its members run with {stated} now, give --force"
-            )));
-        }
-        match chosen_cost(self.connections().await?.inside.versions().await?, stated, link.bcrypt_cost)? {
-            cost if cost == link.bcrypt_cost => Ok(()),
-            cost => self.take_step(link.turn, MoveStep::SetBcryptCost(cost)).await,
-        }
+    /// Records the pauses of the next switch. etcd 3.4 needs a cost, from this order or an earlier one.
+    pub(super) async fn note_pauses(&self, link: &Link, stated_cost: Option<u32>) -> Result<(), Status> {
+        let cell = &self.front.cell;
+        let unstated = || cell.read(|state| unstated_cost(state.keyspace().auth()));
+        let bcrypt_cost = match self.connections().await?.inside.is_oldest_version().await? {
+            true => Some(stated_cost.or(link.bcrypt_cost).ok_or_else(unstated)?),
+            false => stated_cost,
+        };
+        let round_trip = cell.links().iter().filter_map(|it| it.fastest_round_trip).max();
+        let shortest_ttl = shortest_ttl(bcrypt_cost, round_trip.unwrap_or_default());
+        self.take_step(link.turn, MoveStep::SetPauses { bcrypt_cost, shortest_ttl }).await
     }
 }
 
@@ -78,17 +82,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_cost_allows_the_shortest_lease_of_etcd() {
-        assert_eq!([None, Some(10), Some(12), Some(15)].map(shortest_safe_ttl), [0, 2, 6, 48]);
-        assert!(shortest_safe_ttl(Some(u32::MAX)) > 1 << 20);
-    }
-
-    #[test]
-    fn only_etcd_3_4_needs_a_cost_and_only_once() {
-        assert_eq!(chosen_cost(Versions::Oldest, None, None), Err(refusal(UNSTATED)));
-        assert_eq!(chosen_cost(Versions::Oldest, None, Some(15)), Ok(Some(15)));
-        assert_eq!(chosen_cost(Versions::Oldest, Some(10), Some(15)), Ok(Some(10)));
-        assert_eq!(chosen_cost(Versions::Newer, None, Some(15)), Ok(None));
-        assert_eq!(chosen_cost(Versions::Mixed, Some(10), None), Err(refusal(MIXED)));
+    fn the_default_cost_and_near_replicas_allow_the_shortest_lease_of_etcd() {
+        let ttl = |cost, ms| shortest_ttl(cost, Duration::from_millis(ms));
+        assert_eq!([None, Some(10), Some(12), Some(15)].map(|cost| ttl(cost, 0)), [0, 2, 6, 48]);
+        assert_eq!([ttl(None, 110), ttl(Some(10), 300), ttl(Some(13), 300)], [2, 6, 12]);
+        assert!(ttl(Some(u32::MAX), 0) > 1 << 20);
     }
 }

@@ -9,11 +9,13 @@ use bramah_etcd::Status;
 use bramah_etcd::moving::{Standing, fence, is_prepared, standing};
 use bramah_machine::State;
 use bramah_machine::internal::moving::{Link, MoveStep, Phase};
+use bramah_machine::keyspace::ROOT;
 use bramah_machine::planted::{self, Bug};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::record::{PATIENCE, explained, refusal};
 use super::{leases, pauses};
+use crate::etcd::passwords;
 use crate::etcd::service::Etcd;
 use crate::etcd::writer::CALL_LIMIT;
 use crate::front::LOOK_EVERY;
@@ -23,6 +25,8 @@ const SWITCH_LIMIT: Duration = Duration::from_secs(4);
 
 const UNFENCED: &str =
     "no fence keeps out a certificate for the name root; give the replicas another one, and a password";
+
+const OTHER_PASSWORD: &str = "_etcd/password is not the password that root had at `follow`, and etcd 3.4 would get it in a switch back; correct the file on all replicas, or discard the copy if you have changed the password";
 
 const TAKEN: &str = "the fence was lifted meanwhile, or belongs to another cell";
 
@@ -142,6 +146,9 @@ impl Etcd {
         if !standing(&etcd.inside, etcd.id).await?.is_own() {
             return self.enter(turn, Phase::Opening, TAKEN).await;
         }
+        if let Err(status) = self.check_root_password().await {
+            return self.enter(turn, Phase::Opening, status).await;
+        }
         // None may be about to expire. An id may also have been granted again, with another time to live.
         let renewed = leases::renew(&etcd.inside, &Vec::from_iter(leases::ids(&etcd.inside).await?)).await?;
         if let Some(danger) = pauses::danger(link, &renewed) {
@@ -159,6 +166,20 @@ impl Etcd {
         // These changes have invalidated JWTs. Calls that wait for new ones should not wait for the switch as well.
         let _ = etcd.outside.header().await;
         self.enter(turn, Phase::Switching, "").await
+    }
+
+    /// etcd 3.4 gets the password of `root` back from the replica's file, which no sign-in has checked while Auth is disabled.
+    pub(super) async fn check_root_password(&self) -> Result<(), Status> {
+        self.linked.reread(Duration::ZERO);
+        let (etcd, (link, keyspace)) = (self.connections().await?, self.linked_keyspace()?);
+        let hash = keyspace.auth().user(ROOT).ok().and_then(|root| root.password.clone());
+        let given = etcd.root_password().filter(|_| link.bcrypt_cost.is_some()).map(str::to_owned);
+        let Some((given, hash)) = given.zip(hash) else { return Ok(()) };
+        let verify = move |_: &_| passwords::matches(&given, &hash);
+        if self.hashing.run(&self.front.cell, Instant::now() + CALL_LIMIT, verify).await? {
+            return Ok(());
+        }
+        Err(refusal(OTHER_PASSWORD))
     }
 
     async fn take_over(&self, turn: u64) -> Result<(), Status> {

@@ -14,26 +14,26 @@ use crate::engine::now_ns;
 use crate::storm::application::Application;
 
 /// The shortest time to live that there is, so that many leases end during a storm.
-const TTL: Duration = Duration::from_secs(2);
+pub(in crate::storm) const SHORTEST_TTL: Duration = Duration::from_secs(2);
 const MOST_RENEWALS: u32 = 5;
 /// How long before the end of an abandoned lease its client asks whether it still exists.
 const LAST_LOOK: Duration = Duration::from_millis(30);
 
 /// Holds leases until the end.
-pub(in crate::storm) async fn hold_leases(application: Application, mut random: StdRng) {
+pub(in crate::storm) async fn hold_leases(application: Application, mut random: StdRng, lasts: Duration) {
     let mut connection = Connection::new(&application, application.incarnation as usize + 1);
     while !application.stopping.load(Ordering::Relaxed) {
         // After a failure the lease is left to run out.
-        let _ = hold(&mut connection, &mut random).await;
+        let _ = hold(&mut connection, &mut random, lasts).await;
         sleep(Duration::from_millis(random.random_range(0..1_000))).await;
     }
 }
 
-async fn hold(connection: &mut Connection, random: &mut StdRng) -> Result<(), Status> {
+async fn hold(connection: &mut Connection, random: &mut StdRng, lasts: Duration) -> Result<(), Status> {
     let Application { journal, number, .. } = connection.application.clone();
     let client = connection.client().await;
-    let (asked, mut ends) = (now_ns(), Instant::now() + TTL);
-    let grant = pb::LeaseGrantRequest { ttl: TTL.as_secs() as i64, id: 0 };
+    let (asked, mut ends) = (now_ns(), Instant::now() + lasts);
+    let grant = pb::LeaseGrantRequest { ttl: lasts.as_secs() as i64, id: 0 };
     let pb::LeaseResponse { id, ttl, .. } =
         connection.finish(client.call(methods::LEASE_GRANT, &grant)).await?;
     journal.promise_lease(id, asked, ttl);
@@ -43,8 +43,8 @@ async fn hold(connection: &mut Connection, random: &mut StdRng) -> Result<(), St
     };
     connection.call(Request { then: vec![put("b"), put("a")], ..Request::default() }).await?;
     for _ in 0..random.random_range(0..=MOST_RENEWALS) {
-        sleep(TTL.mul_f64(random.random_range(0.2..0.8))).await;
-        let renewed_until = Instant::now() + TTL;
+        sleep(lasts.mul_f64(random.random_range(0.2..0.8))).await;
+        let renewed_until = Instant::now() + lasts;
         match renew(connection, id).await {
             Ok(true) => ends = renewed_until,
             Ok(false) => return Ok(()),

@@ -51,8 +51,10 @@ impl Storm {
 
         // Short leases and compactions may end the standby, and then nothing is switched any more.
         let is_rough = storm.random.random_ratio(1, 3);
+        // Distant replicas refuse to switch with the shortest leases.
+        let ttl = is_rough.then_some(keyspace::SHORTEST_TTL * if storm.plan.far_apart { 4 } else { 1 });
         let mut clients = vec![storm.start_in(ETCD, straggle).1];
-        clients.extend([(); 2].map(|()| storm.start_in(CELL, |it| use_keyspace(it, is_rough)).1));
+        clients.extend([(); 2].map(|()| storm.start_in(CELL, |it| use_keyspace(it, ttl)).1));
         let etcd = storm.addresses_of(ETCD);
         clients.push(storm.start_in(CELL, |it| keyspace::take_longer_locks(it, etcd)).1);
         let pause_ms = if storm.plan.far_apart { 10_000 } else { 3_000 };
@@ -163,14 +165,15 @@ async fn switch_back_and_forth(application: Application, operator: Arc<Operator>
     }
 }
 
-async fn use_keyspace(application: Application, is_rough: bool) {
+/// With a time to live, it also holds such leases, and compacts.
+async fn use_keyspace(application: Application, ttl: Option<Duration>) {
     let random = |part: u64| StdRng::seed_from_u64(application.seed ^ part);
     let mut others = tokio::task::JoinSet::new();
     others.spawn(keyspace::watch(application.clone(), random(1)));
-    if is_rough {
-        others.spawn(keyspace::hold_leases(application.clone(), random(2)));
+    if let Some(ttl) = ttl {
+        others.spawn(keyspace::hold_leases(application.clone(), random(2), ttl));
     }
-    keyspace::work(application.clone(), random(3), is_rough).await;
+    keyspace::work(application.clone(), random(3), ttl.is_some()).await;
     others.shutdown().await;
 }
 
