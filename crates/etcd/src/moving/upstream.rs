@@ -395,8 +395,8 @@ impl Upstream {
                     return Ok((client, version));
                 }
                 Err(status) => match self.failed(&client, status) {
-                    Failed::NotDone(status) => failure = status,
-                    failed => return Err(failed.into()),
+                    Failed::NotDone(status) | Failed::Unknown(status) => failure = status,
+                    Failed::Refused(status) => return Err(status),
                 },
             }
         }
