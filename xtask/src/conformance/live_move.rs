@@ -103,7 +103,13 @@ fn move_during_upgrade(setting: &Setting, old: PathBuf, new: PathBuf, tally: &mu
         // The version of the cluster follows within seconds.
         within(60, || contains(&http::get_text(pair.etcd.address(0), "/version")?, r#""etcdcluster":"3.5"#))?;
         pair.until_current()?;
-        pair.order("switch").map(drop)
+        pair.order("switch").and_then(|_| pair.order("switch --back")).map(drop)
+    })?;
+    tally.step("a change of Auth that may be a password needs --force", || {
+        let [direct, _] = pair.clients()?;
+        direct.run("role add brief").and_then(|_| direct.run("role delete brief"))?;
+        contains(&refusal(pair.order("switch"))?, "a password was changed")?;
+        pair.order("switch --force").map(drop)
     })
 }
 

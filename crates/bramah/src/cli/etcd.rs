@@ -51,7 +51,7 @@ pub enum EtcdCommand {
         /// Put etcd in charge again
         #[arg(long)]
         back: bool,
-        /// Switch although clients may still use etcd directly
+        /// Switch although clients may still use etcd directly, or a password may have been changed there
         #[arg(long, conflicts_with = "back")]
         force: bool,
         /// State that no application has a client certificate for the name root, which would pass the fence

@@ -89,16 +89,36 @@ pub async fn auth_revision(etcd: &Upstream) -> Result<u64, Status> {
     }
 }
 
-/// Whether etcd has the users and roles of this Auth, which it had at this revision.
-pub async fn has_auth(etcd: &Upstream, auth: &Auth, revision: u64) -> Result<bool, Status> {
+/// What has happened to etcd's Auth.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Changed {
+    /// As far as etcd tells.
+    Nothing,
+    /// Either a password, or a call of an earlier switch has arrived after the cell gave up on it.
+    MaybePassword,
+    /// Certainly these.
+    UsersOrRoles,
+}
+
+/// Compares etcd with this Auth, which it had at this revision.
+pub async fn compare_auth(etcd: &Upstream, auth: &Auth, revision: u64) -> Result<Changed, Status> {
     let now = auth_revision(etcd).await?;
     // etcd may have been upgraded since.
-    if now != 0 && revision != 0 {
-        return Ok(now == revision);
-    }
-    let (mut users, roles) =
+    let has_revisions = now != 0 && revision != 0;
+    Ok(match () {
+        () if has_revisions && now == revision => Changed::Nothing,
+        () if !has_users_and_roles(etcd, auth).await? => Changed::UsersOrRoles,
+        () if has_revisions => Changed::MaybePassword,
+        () => Changed::Nothing,
+    })
+}
+
+/// Those that a switch adds do not count.
+async fn has_users_and_roles(etcd: &Upstream, auth: &Auth) -> Result<bool, Status> {
+    let (mut users, mut roles) =
         (etcd.call(USER_LIST, &pb::Empty {}).await?.users, etcd.call(ROLE_LIST, &pb::Empty {}).await?.roles);
-    users.retain(|user| CellUser::move_of(user).is_none());
+    users.retain(|user| user != NAME && CellUser::move_of(user).is_none());
+    roles.retain(|role| role != NAME);
     let mut is_equal = users.len() == auth.users().count() && roles.len() == auth.roles().count();
     for user in users {
         let roles = etcd.call(USER_GET, &name(&user)).await?.roles;

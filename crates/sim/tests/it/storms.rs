@@ -230,6 +230,15 @@ fn a_switch_between_distant_cells_completes_although_locks_get_longer() {
 }
 
 #[test]
+fn a_call_that_reaches_etcd_after_its_switch_was_given_up_does_not_end_the_move() {
+    if !is_full() {
+        return println!("LEFT OUT: it is slow, and needs --full");
+    }
+    let report = storm(801, &["--faults", "move"]);
+    assert!(anomalies(&report).is_empty(), "{:?}", anomalies(&report));
+}
+
+#[test]
 fn a_handle_whose_number_a_rollback_gives_out_again_loses_its_lock() {
     if !is_full() {
         return println!("LEFT OUT: it is slow, and needs --full");

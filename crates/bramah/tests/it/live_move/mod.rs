@@ -536,6 +536,14 @@ fn the_user_of_the_cell_stays_in_etcd_until_the_copy_is_discarded() {
 }
 
 #[test]
+fn late_calls_of_an_interrupted_switch_do_not_cost_the_copy() {
+    let (etcd, cell) = following();
+    call(&etcd, methods::ROLE_ADD, pb::Name { name: "bramah-fence".into() }).unwrap();
+    assert_eq!(cell.json(&["etcd", "switch", "--force"])["state"], "leading");
+    put(&etcd, "straggler", 0).unwrap_err();
+}
+
+#[test]
 fn a_standby_that_is_full_is_reported() {
     let (etcd, cell) = following();
     cell.json(&["etcd", "switch", "--force"]);

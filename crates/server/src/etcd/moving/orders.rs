@@ -135,7 +135,8 @@ impl Etcd {
         self.barrier().await?;
         let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
         etcd.cell_user()?;
-        if !fence::has_auth(&etcd.outside, &auth, link.auth_revision).await? {
+        let changed = fence::compare_auth(&etcd.outside, &auth, link.auth_revision).await?;
+        if changed == fence::Changed::UsersOrRoles {
             return Err(refusal(
                 "users or roles were changed in etcd, by hand or by `bramah etcd unfence`; run `bramah etcd finish --discard`, and follow again",
             ));
@@ -152,6 +153,12 @@ impl Etcd {
         if !force && !no_root_certificate && may_accept_certificates(&etcd).await? {
             return Err(refusal(
                 "etcd uses TLS, and no fence keeps out a certificate for the name root; if no application has one, give --no-root-certificate",
+            ));
+        }
+        // Last, so that the operator has seen what else `force` passes over.
+        if !force && changed == fence::Changed::MaybePassword {
+            return Err(refusal(
+                "a password was changed in etcd, or a call of an interrupted switch arrived late; give --force if no password was changed, or run `bramah etcd finish --discard`, and follow again",
             ));
         }
         self.enter(link.turn, Phase::Preparing, "").await

@@ -121,7 +121,10 @@ impl Storm {
 async fn send(connection: &mut Connection, request: &pb::ImportRequest) -> Result<(), Status> {
     let client = connection.client().await;
     let result = timeout(ORDER_LIMIT, client.call(IMPORT, request)).await.unwrap_or(Err(Status::TIMED_OUT));
-    result.map(drop).inspect_err(|_| connection.move_on())
+    result.map(drop).inspect_err(|status| {
+        tracing::info!(%status, "an order has failed");
+        connection.move_on();
+    })
 }
 
 /// What `bramah etcd follow` does with an etcd that is empty.
