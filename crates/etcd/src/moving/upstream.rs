@@ -343,7 +343,7 @@ impl Upstream {
         Ok(self.call_within((method, request), ANSWER_LIMIT).await?)
     }
 
-    /// Makes a call that hashes a password, once. While any member runs etcd 3.4, such a member must take the call, because a newer one
+    /// Makes a call that hashes a password. While any member runs etcd 3.4, such a member must take the call, because a newer one
     /// would pass on only the hash, and the others would store an empty password.
     pub(super) async fn call_hashing<Q: Message>(
         &self,

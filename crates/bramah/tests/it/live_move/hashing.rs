@@ -4,17 +4,18 @@ use super::*;
 
 /// Guarantee V-6.
 #[test]
-fn a_switch_is_given_up_before_hashes_could_cost_a_lease() {
+fn a_switch_is_refused_before_hashes_could_cost_a_lease() {
     let (etcd, cell) = following();
     let switch = |flag, cost| cell.run(&["etcd", "switch", flag, "--bcrypt-cost", cost]);
     grant(&cell, 7, 600);
-    assert_fails(&switch("--force", "19"), 1, &["given up", "a lease of 600 s", "shorter than 768 s"]);
+    assert_fails(&switch("--force", "19"), 1, &["a lease of 600 s", "shorter than 768 s"]);
     assert!(call(&etcd, methods::USER_LIST, pb::Empty {}).unwrap().users.is_empty(), "etcd has hashed");
     assert!(switch("--force", "18").status.success());
 
     grant(&cell, 8, 300);
-    assert_fails(&switch("--back", "18"), 1, &["given up", "a lease of 300 s", "shorter than 384 s"]);
+    assert_fails(&switch("--back", "18"), 1, &["a lease of 300 s", "shorter than 384 s"]);
     assert_eq!(move_of(&cell)["state"], "leading");
+    assert!(!cell.replicas[0].log().contains("Draining"), "the refusal has delayed keep-alives");
     call(&cell, methods::LEASE_REVOKE, pb::LeaseId { id: 8 }).unwrap();
     assert!(switch("--back", "18").status.success());
 }

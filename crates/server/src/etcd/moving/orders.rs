@@ -155,6 +155,7 @@ impl Etcd {
                 "etcd uses TLS, and no fence keeps out a certificate for the name root; if no application has one, give --no-root-certificate",
             ));
         }
+        self.check_leases().await?;
         // Last, so that the operator has seen what else `force` passes over.
         if !force && changed == fence::Changed::MaybePassword {
             return Err(refusal(
@@ -172,6 +173,7 @@ impl Etcd {
                 self.note_pauses(link, bcrypt_cost).await?;
                 self.check_root_password().await?;
                 self.check_both_sides().await?;
+                self.check_leases().await?;
                 self.enter(link.turn, Phase::Draining, "").await
             }
             _ => Err(wrong_state(link)),

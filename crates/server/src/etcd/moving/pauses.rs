@@ -38,7 +38,7 @@ fn shortest_ttl(bcrypt_cost: Option<u32>, round_trip: Duration) -> i64 {
     ttl_for_hashes(bcrypt_cost).max(ttl_for(ROUND_TRIPS * round_trip.as_millis() as u64))
 }
 
-/// Why the switch must be given up, given the times to live of etcd's leases. No shorter lease may be granted afterwards.
+/// Why there can be no switch, given the times to live of etcd's leases. No shorter lease may be granted afterwards.
 pub(super) fn danger(link: &Link, leases: &[(i64, i64)]) -> Option<String> {
     let safe = link.shortest_ttl;
     let shortest = leases.iter().map(|(_, ttl)| *ttl).filter(|ttl| (1..safe).contains(ttl)).min()?;
@@ -74,6 +74,14 @@ impl Etcd {
         let round_trip = cell.links().iter().filter_map(|it| it.fastest_round_trip).max();
         let shortest_ttl = shortest_ttl(bcrypt_cost, round_trip.unwrap_or_default());
         self.take_step(link.turn, MoveStep::SetPauses { bcrypt_cost, shortest_ttl }).await
+    }
+
+    /// Refuses a switch for the leases that are known already, because even one that is given up changes the phase.
+    pub(super) async fn check_leases(&self) -> Result<(), Status> {
+        self.barrier().await?;
+        let (link, keyspace) = self.linked_keyspace()?;
+        let leases = Vec::from_iter(keyspace.leases().iter().map(|(id, it)| (id, it.ttl)));
+        danger(&link, &leases).map(refusal).map_or(Ok(()), Err)
     }
 }
 

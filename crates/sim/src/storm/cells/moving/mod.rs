@@ -153,7 +153,7 @@ async fn switch_back_and_forth(application: Application, operator: Arc<Operator>
     let (mut connection, mut random) =
         (Connection::new(&application, 0), StdRng::seed_from_u64(application.seed));
     while !application.stopping.load(Relaxed) {
-        // With this cost, short leases make the cell give the switch up, and their grants wait.
+        // With this cost, short leases make the cell refuse the switch, and their grants wait.
         let bcrypt_cost = (!is_patient.load(Relaxed) && random.random_ratio(1, 4)).then_some(12);
         let order = match switches.load(Relaxed) % 2 {
             0 => Order::Switch { force: true, no_root_certificate: false, bcrypt_cost },
