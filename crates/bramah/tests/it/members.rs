@@ -265,7 +265,10 @@ fn a_spare_is_listed_and_takes_over() {
     let mut founders: Vec<_> =
         (1..=3).map(|id| Replica::spawn(places.founder(id).args(["--replace-after", "1s"]))).collect();
     founders.iter().for_each(|founder| drop(founder.wait_for_log("now takes part")));
-    places.json(&[1, 2], &["set", "/raises-the-version", "x"]);
+    let is_raised = |status: &Value| status["cell_version"] == status["replicas"][0]["newest_version"];
+    for at in [1, 2] {
+        assert!(is_raised(&look_until(|| places.json(&[at], &["status"]), is_raised)));
+    }
     let _spare = places.joins(4, &[1, 2]);
     places.change(&[1, 2], &["member", "add", "--spare", &places.member(4)], |it| {
         it["members"][3]["spare"] == true

@@ -321,7 +321,6 @@ async fn a_spare_replaces_a_dead_voter_and_a_plain_learner_does_not() {
         let add = Change::Add { id, member: trio.member(id) };
         trio.cell(1).change_members(add, Instant::now() + LIMIT).await.unwrap();
     }
-    add(trio.cell(1), "the version is raised", 1).await.unwrap();
     bramah_cell::internal::make_spare(trio.cell(1), 5, Instant::now() + LIMIT).await.unwrap().unwrap();
     for dead in [3, 2] {
         trio.kill(dead).await;
@@ -343,7 +342,6 @@ async fn a_spare_replaces_a_voter_that_dies_while_it_replaces_its_data() {
     trio.start_replica(4).await.unwrap();
     let change = Change::Add { id: 4, member: trio.member(4) };
     trio.cell(1).change_members(change, Instant::now() + LIMIT).await.unwrap();
-    add(trio.cell(1), "the version is raised", 1).await.unwrap();
     bramah_cell::internal::make_spare(trio.cell(1), 4, Instant::now() + LIMIT).await.unwrap().unwrap();
     let other = trio.cell(1).clone();
     let members = || other.members().into_iter().map(|(id, _, votes)| (id, votes)).collect::<Vec<_>>();

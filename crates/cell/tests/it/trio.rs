@@ -112,6 +112,9 @@ impl Trio {
             trio.start_replica(id).await.expect("a new cell starts");
         }
         trio.take_part().await;
+        // A change of the members could otherwise come first, and the test would begin with the oldest rules.
+        let is_raised = |id| trio.cell(id).status().version == trio.tuning.newest_version;
+        crate::membership::until("the version is raised", || trio.running().all(is_raised)).await;
         trio
     }
 

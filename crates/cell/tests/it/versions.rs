@@ -57,7 +57,6 @@ async fn stays_old(trio: &Trio, why: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cell_works_at_the_newest_version() {
     let mut trio = Trio::start(small()).await;
-    wait_for_newest(&trio).await;
     let status = trio.cell(1).status();
     assert_eq!((status.version, status.newest_version), (NEWEST_VERSION, NEWEST_VERSION));
     for round in 0..2 {
