@@ -88,6 +88,10 @@ impl Client {
         Ok(Client { token: Some(token), ..self.clone() })
     }
 
+    pub(crate) fn without_token(&self) -> Client {
+        Client { token: None, ..self.clone() }
+    }
+
     /// Makes a unary call.
     ///
     /// # Errors

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 
-use super::control::{Control, contains};
+use super::control::{Control, Running, contains};
 use super::history::History;
 use super::pair::Pair;
+use crate::relay::Relay;
 use crate::suite::programs::{new_folder, read, within};
 use crate::suite::setting::{Setting, on_path};
 use crate::suite::stores::{Cluster, Store};
@@ -18,6 +19,9 @@ use crate::{go_programs, http};
 
 /// How long clients write to etcd as fast as it lets them.
 const FULL_LOAD: Duration = Duration::from_secs(10);
+
+/// How long the tokens of the distant etcd live.
+const JWT_LIFE: Duration = Duration::from_secs(15);
 
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     if let Store::Etcd(_) = setting.store {
@@ -30,6 +34,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     follow_full_load(setting, &pair, tally)?;
     move_there_and_back(setting, &mut pair, "etcd 3.7", tally)?;
     drop(pair);
+    move_from_distant_etcd(&Setting { folder: setting.folder.join("distant"), ..setting.clone() }, tally)?;
 
     let older = setting.with_go(go_programs::older_etcds)?;
     let is_oldest = |etcd: &PathBuf| {
@@ -81,6 +86,52 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         move_from_slow_etcd(&setting, &Store::Etcd(program), minor, tally)?;
     }
     Ok(())
+}
+
+/// A round trip to this etcd takes 300 ms, so a keep-alive for the shortest lease has no time to sign in.
+fn move_from_distant_etcd(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let mut etcd = Cluster::new(&setting.etcd()?, &setting.folder.join("etcd"), 1, "")?;
+    let mut relay = Relay::with_delay(Duration::from_millis(150));
+    let distant = relay.forward_to(etcd.address(0))?;
+    etcd.options = format!(
+        "--advertise-client-urls http://{distant} --auth-token jwt,sign-method=HS256,priv-key=../password,ttl={}s",
+        JWT_LIFE.as_secs()
+    );
+    let etcd = Pair::with_auth(setting, etcd)?;
+    let pair = Pair::follow_at(setting, etcd, format!("--from {distant}"))?;
+    let holders = |ttl: u32| -> Result<Vec<Running>> {
+        let hold = |replica: usize| {
+            let (control, name) = (pair.client_of(replica)?, format!("held-{ttl}-{replica}"));
+            let holder = control.start(&name, &format!("lock {name} --ttl {ttl}"))?;
+            holder.prints(&format!("{name}/")).map(|()| holder)
+        };
+        (0..3).map(hold).collect()
+    };
+    let all_hold = |holders: &[Running]| {
+        holders.iter().try_for_each(|it| {
+            ensure!(it.process.is_alive()?, "{}", read(&it.log));
+            Ok(())
+        })
+    };
+    tally.step(
+        "a distant etcd: the first client of each replica keeps a lease of 2 s, while tokens end",
+        || {
+            let holders = holders(2)?;
+            sleep(2 * JWT_LIFE);
+            all_hold(&holders)?;
+            contains(&refusal(pair.order("switch"))?, "far from each other or from etcd")?;
+            all_hold(&holders)
+        },
+    )?;
+    tally.step("a distant etcd: the shortest lease that is allowed survives three switches", || {
+        let holders = holders(6)?;
+        within(60, || pair.order("switch"))?;
+        pair.order("switch --back").and_then(|_| pair.order("switch"))?;
+        all_hold(&holders)?;
+        (0..3).try_for_each(|replica| {
+            pair.client_of(0)?.prints("get held --prefix", &format!("held-6-{replica}/"))
+        })
+    })
 }
 
 /// The cell first talks to the only member that runs etcd 3.5. Some of its calls would crash the others, or empty their passwords.

@@ -36,8 +36,13 @@ pub(super) struct Pair<'a> {
     setting: &'a Setting,
     pub(super) etcd: Cluster,
     pub(super) cell: Cluster,
-    /// etcd has TLS and Auth.
-    is_secured: bool,
+    /// The flags with which a command reaches etcd.
+    source: String,
+    has_auth: bool,
+}
+
+fn has_tls(etcd: &Cluster) -> bool {
+    etcd.members[0].advertised != etcd.members[0].clients
 }
 
 impl<'a> Pair<'a> {
@@ -47,8 +52,7 @@ impl<'a> Pair<'a> {
             setting.bramah(&format!("cert {line}"))?;
         }
         fs::create_dir_all(setting.folder.join(CREDENTIALS))?;
-        fs::write(setting.folder.join("password"), "secret")?;
-        for file in ["ca.pem", "client.pem", "password"] {
+        for file in ["ca.pem", "client.pem"] {
             fs::copy(setting.folder.join(file), setting.folder.join(CREDENTIALS).join(file))?;
         }
         let mut etcd = Cluster::new(store, &setting.folder.join("etcd"), 3, SERVES_TLS)?;
@@ -56,12 +60,29 @@ impl<'a> Pair<'a> {
             .iter_mut()
             .zip(free_addresses(3)?)
             .for_each(|(member, address)| member.advertised = address);
+        Pair::with_auth(setting, etcd)
+    }
+
+    /// Starts an etcd, and enables Auth. The file `password` has that of root.
+    pub(super) fn with_auth(setting: &Setting, mut etcd: Cluster) -> Result<Cluster> {
+        for folder in [setting.folder.clone(), setting.folder.join(CREDENTIALS)] {
+            fs::create_dir_all(&folder)?;
+            fs::write(folder.join("password"), "secret")?;
+        }
         etcd.revive()?;
         let control = Control::new(setting, &etcd.urls())?;
         ENABLE_AUTH.iter().try_for_each(|line| control.run(line).map(drop)).map(|()| etcd)
     }
 
     pub(super) fn follow(setting: &'a Setting, etcd: Cluster) -> Result<Self> {
+        let source = match &etcd.members[0].advertised {
+            address if has_tls(&etcd) => format!("--from https://{address} {FROM_TLS}"),
+            address => format!("--from {address}"),
+        };
+        Pair::follow_at(setting, etcd, source)
+    }
+
+    pub(super) fn follow_at(setting: &'a Setting, etcd: Cluster, source: String) -> Result<Self> {
         let credentials = setting.folder.join(CREDENTIALS);
         fs::create_dir_all(&credentials)?;
         fs::write(credentials.join("fence-password"), "conformance")?;
@@ -72,18 +93,9 @@ impl<'a> Pair<'a> {
             "--mirror-credentials credentials",
         )?
         .started()?;
-        let pair = Pair { setting, is_secured: credentials.join("password").exists(), etcd, cell };
-        let as_root = if pair.is_secured { " --from-user root --from-password-file password" } else { "" };
-        pair.run(&format!("etcd follow {}{as_root}", pair.source())).map(|_| pair)
-    }
-
-    fn source(&self) -> String {
-        let address = &self.etcd.members[0].advertised;
-        if self.is_secured {
-            format!("--from https://{address} {FROM_TLS}")
-        } else {
-            format!("--from {address}")
-        }
+        let pair = Pair { setting, has_auth: credentials.join("password").exists(), source, etcd, cell };
+        let as_root = if pair.has_auth { " --from-user root --from-password-file password" } else { "" };
+        pair.run(&format!("etcd follow {}{as_root}", pair.source)).map(|_| pair)
     }
 
     fn run(&self, line: &str) -> Result<String> {
@@ -94,7 +106,7 @@ impl<'a> Pair<'a> {
     pub(super) fn order(&self, line: &str) -> Result<String> {
         self.run(&format!(
             "etcd {line}{}",
-            if self.is_secured { " --user root --password-file password" } else { "" }
+            if self.has_auth { " --user root --password-file password" } else { "" }
         ))
     }
 
@@ -104,7 +116,7 @@ impl<'a> Pair<'a> {
             self.setting.bramah("cert user root")?;
             Ok(self.at_secured_etcd()?.with_flags("--cacert ca.pem --cert root.pem --key root.pem"))
         };
-        self.is_secured.then(root).transpose()
+        has_tls(&self.etcd).then(root).transpose()
     }
 
     fn at_secured_etcd(&self) -> Result<Control> {
@@ -116,7 +128,7 @@ impl<'a> Pair<'a> {
         let password = Path::new(CREDENTIALS).join("fence-password");
         self.run(&format!(
             "etcd unfence --cell-has-stopped --lock-delay 1s {} --from-user bramah-fence --from-password-file {}",
-            self.source(),
+            self.source,
             password.display()
         ))
     }
@@ -128,13 +140,18 @@ impl<'a> Pair<'a> {
     /// An application at etcd, and one at the cell.
     pub(super) fn clients(&self) -> Result<[Control; 2]> {
         let at_cell = Control::new(self.setting, &self.cell.urls())?;
-        if !self.is_secured {
+        if !has_tls(&self.etcd) {
             return Ok([Control::new(self.setting, &self.etcd.urls())?, at_cell]);
         }
         Ok([
             self.at_secured_etcd()?.with_flags(&format!("{CERTIFIED} {APPLICATION}")),
             at_cell.with_flags(APPLICATION),
         ])
+    }
+
+    /// An application that signs in at one replica.
+    pub(super) fn client_of(&self, replica: usize) -> Result<Control> {
+        Ok(Control::new(self.setting, self.cell.address(replica))?.with_flags(APPLICATION))
     }
 
     /// Kills the leader of the cell, and then that of etcd. With Auth, only the metrics tell everybody who that is.

@@ -10,6 +10,7 @@
 
 mod order;
 mod version;
+mod token;
 mod upstream;
 mod cell_user;
 pub mod fence;

@@ -9,8 +9,9 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use prost::Message;
 use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::token::{Token, is_simple};
 use super::version::{Version, version_at};
 use crate::methods::{AUTHENTICATE, RANGE, STATUS, Typed, USER_LIST};
 use crate::{Client, Code, Status, pb};
@@ -70,8 +71,9 @@ pub struct Upstream {
 struct Current {
     client: Option<Arc<Client>>,
     member: usize,
-    /// It is valid at every member, and a new one costs etcd the hash of a password.
-    token: Option<String>,
+    token: Option<Token>,
+    /// The connection on which etcd has denied a call. The next sign-in saves the round trips for a new one.
+    denied: Option<Client>,
     /// Whether it does without a login, until etcd denies a call.
     is_anonymous: bool,
     /// Whether no member runs etcd 3.4. There is no way back to that version.
@@ -96,11 +98,6 @@ fn is_outdated(status: &Status) -> bool {
     ["revision of auth store is old", "revision in header is old"]
         .iter()
         .any(|text| status.message.ends_with(text))
-}
-
-/// Unlike a JWT, etcd's default token outlives a change of Auth, which fails only the calls that it overtakes.
-fn is_simple(token: &str) -> bool {
-    token.split_once('.').is_some_and(|(_, index)| index.parse::<u64>().is_ok())
 }
 
 /// Success, also if this error says that the change was made before.
@@ -158,17 +155,17 @@ impl Upstream {
 
     async fn connect_to_any(&self, current: &mut Current) -> Result<Arc<Client>, Status> {
         let mut failure = SILENT;
-        for _ in 0..self.addresses.len() {
-            // An etcd that was down may return without its past, and would leave calls with this token unanswered.
-            let (member, client) =
-                self.first_to_answer(current.member).await.inspect_err(|_| current.token = None)?;
+        for _ in 0..self.addresses.len() + usize::from(current.denied.is_some()) {
+            let (member, client) = match current.denied.take() {
+                Some(client) => (current.member, client),
+                // An etcd that was down may return without its past, and would leave calls with this token unanswered.
+                None => self.first_to_answer(current.member).await.inspect_err(|_| current.token = None)?,
+            };
             current.member = member;
             let signed_in = match &mut current.token {
-                Some(token) => client.with_token(token),
+                Some(token) => client.with_token(&token.text),
                 None if current.is_anonymous => Ok(client),
-                token => while_answering(&client, self.try_logins(client.clone(), token))
-                    .await
-                    .unwrap_or(Err(SILENT)),
+                token => self.sign_in_on(&client, token).await,
             };
             match signed_in {
                 Ok(client) => return Ok(Arc::clone(current.client.insert(Arc::new(client)))),
@@ -212,20 +209,25 @@ impl Upstream {
         }
     }
 
-    async fn try_logins(&self, client: Client, token: &mut Option<String>) -> Result<Client, Status> {
-        for login in &self.logins {
+    async fn sign_in_on(&self, connection: &Client, token: &mut Option<Token>) -> Result<Client, Status> {
+        let client = connection.without_token();
+        while_answering(&client, self.try_logins(client.clone(), token)).await.unwrap_or(Err(SILENT))
+    }
+
+    async fn try_logins(&self, client: Client, token: &mut Option<Token>) -> Result<Client, Status> {
+        for (tried, login) in (1..).zip(&self.logins) {
             let Some((name, password)) = login.clone() else { return Ok(client) };
             match client.call(AUTHENTICATE, &pb::Password { name, password, ..Default::default() }).await {
                 Ok(response) => {
                     // An interrupted switch may have left a new user without its role.
                     let signed_in = client.with_token(&response.token)?;
-                    let listed = if self.logins.len() > 1 {
+                    let listed = if tried < self.logins.len() {
                         signed_in.call(USER_LIST, &pb::Empty {}).await.err()
                     } else {
                         None
                     };
                     if listed.is_none_or(|status| status.code != Code::PermissionDenied) {
-                        *token = Some(response.token);
+                        *token = Some(Token::new(response.token));
                         return Ok(signed_in);
                     }
                 }
@@ -245,11 +247,36 @@ impl Upstream {
         self.client().await.map(drop)
     }
 
+    /// Signs in again before a JWT ends. Calls go on with the old one meanwhile.
+    pub async fn replace_stale_token(&self) -> Result<(), Status> {
+        let current = self.current.lock().await;
+        let is_stale = current.token.as_ref().is_some_and(Token::is_stale);
+        let Some(old) = current.client.clone().filter(|_| is_stale) else { return Ok(()) };
+        drop(current);
+        let mut token = None;
+        let client = self.sign_in_on(&old, &mut token).await?;
+        let mut current = self.current.lock().await;
+        if current.client.as_ref().is_some_and(|it| Arc::ptr_eq(it, &old)) {
+            (current.client, current.token) = (Some(Arc::new(client)), token);
+        }
+        Ok(())
+    }
+
+    /// The time of the fastest of a few calls that a member answers alone.
+    pub async fn round_trip(&self) -> Result<Duration, Status> {
+        let mut fastest = Duration::MAX;
+        for _ in 0..TRIES {
+            let began = Instant::now();
+            self.call(STATUS, &pb::Empty {}).await?;
+            fastest = fastest.min(began.elapsed());
+        }
+        Ok(fastest)
+    }
+
     /// Whether etcd refuses the client certificate alone. It cannot be made to refuse one for the name `root`.
     pub(super) async fn refuses_strangers(&self) -> Result<bool, Status> {
         let client = self.client().await?;
-        let mut stranger = Client::clone(&client);
-        stranger.token = None;
+        let stranger = client.without_token();
         match timeout(ANSWER_LIMIT, stranger.call(RANGE, &Upstream::any_read())).await.unwrap_or(Err(SILENT))
         {
             Err(status) if is_denial(&status) => Ok(true),
@@ -272,9 +299,13 @@ impl Upstream {
         if let Ok(mut current) = self.current.try_lock()
             && current.client.take_if(|it| Arc::ptr_eq(it, client)).is_some()
         {
-            match is_denied {
-                true => (current.token, current.is_anonymous) = (None, false),
-                false => current.member = (current.member + 1) % self.addresses.len(),
+            if is_denied {
+                // A certificate that is denied may have been replaced, which only a new connection shows.
+                let may_sign_in = current.token.is_some() || current.is_anonymous;
+                current.denied = may_sign_in.then(|| client.without_token());
+                (current.token, current.is_anonymous) = (None, false);
+            } else {
+                current.member = (current.member + 1) % self.addresses.len();
             }
         }
         if is_denied { Failed::NotDone(status) } else { Failed::Unknown(status) }
@@ -311,7 +342,7 @@ impl Upstream {
         if let Ok(mut current) = self.current.try_lock()
             && current
                 .token
-                .take_if(|it| client.token.as_ref().is_some_and(|used| used == it.as_str()))
+                .take_if(|it| client.token.as_ref().is_some_and(|used| used == it.text.as_str()))
                 .is_some()
         {
             current.client = None;
@@ -420,12 +451,13 @@ mod tests {
             let client = Arc::new(connection.with_token(token).unwrap());
             *etcd.current.lock().await = Current {
                 client: Some(Arc::clone(&client)),
-                token: Some(token.to_owned()),
+                token: Some(Token::new(token.to_owned())),
                 ..Current::default()
             };
             let outdated = Status::of(Code::InvalidArgument, "etcdserver: revision of auth store is old");
             assert!(matches!(etcd.failed(&client, outdated), Failed::NotDone(_)));
-            assert_eq!(etcd.current.lock().await.token.is_some(), is_kept);
+            let current = etcd.current.lock().await;
+            assert_eq!((current.token.is_some(), current.denied.is_none()), (is_kept, is_kept));
         }
     }
 }

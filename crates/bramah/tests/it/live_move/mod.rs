@@ -3,6 +3,7 @@
 mod hashing;
 mod lost_fence;
 mod mirrored;
+mod readiness;
 
 use std::process::Command;
 use std::sync::Arc;

@@ -5,6 +5,7 @@
 
 mod messages;
 mod record;
+mod readiness;
 mod members;
 mod leases;
 mod fence_checks;

@@ -1,8 +1,8 @@
 //! Keeps a switch from delaying keep-alives for so long that it costs a lease (guarantee V-6).
 //!
-//! Two things delay them. A keep-alive begins again when the phase changes, which takes round trips between the replicas. And etcd 3.4
-//! hashes passwords while it applies its log. It does not tell its cost, and the first hash is as dangerous as any, so the operator
-//! states the cost.
+//! Two things delay them. A keep-alive begins again when the phase changes, which takes round trips between the replicas and to
+//! etcd. And etcd 3.4 hashes passwords while it applies its log. It does not tell its cost, and the first hash is as dangerous as any,
+//! so the operator states the cost.
 
 use std::time::Duration;
 
@@ -47,7 +47,9 @@ pub(super) fn danger(link: &Link, leases: &[(i64, i64)]) -> Option<String> {
         Some(cost) => format!(
             "a lease of {shortest} s could expire while etcd hashes passwords with cost {cost}; {stop}, or restart etcd's members with a lower --bcrypt-cost and give that to this command"
         ),
-        None => format!("a lease of {shortest} s could expire, because the replicas are far apart; {stop}"),
+        None => format!(
+            "a lease of {shortest} s could expire, because the replicas are far from each other or from etcd; {stop}"
+        ),
     })
 }
 
@@ -67,12 +69,14 @@ impl Etcd {
     pub(super) async fn note_pauses(&self, link: &Link, stated_cost: Option<u32>) -> Result<(), Status> {
         let cell = &self.front.cell;
         let unstated = || cell.read(|state| unstated_cost(state.keyspace().auth()));
-        let bcrypt_cost = match self.connections().await?.inside.is_oldest_version().await? {
+        let etcd = self.connections().await?;
+        let bcrypt_cost = match etcd.inside.is_oldest_version().await? {
             true => Some(stated_cost.or(link.bcrypt_cost).ok_or_else(unstated)?),
             false => stated_cost,
         };
-        let round_trip = cell.links().iter().filter_map(|it| it.fastest_round_trip).max();
-        let shortest_ttl = shortest_ttl(bcrypt_cost, round_trip.unwrap_or_default());
+        let to_replicas = cell.links().iter().filter_map(|it| it.fastest_round_trip).max();
+        let round_trip = to_replicas.unwrap_or_default() + etcd.inside.round_trip().await?;
+        let shortest_ttl = shortest_ttl(bcrypt_cost, round_trip);
         self.take_step(link.turn, MoveStep::SetPauses { bcrypt_cost, shortest_ttl }).await
     }
 

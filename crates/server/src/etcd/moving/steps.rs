@@ -42,7 +42,7 @@ pub(crate) async fn carry_out_move(etcd: Arc<Etcd>) {
             sleep(LOOK_EVERY).await;
         }
     };
-    tokio::join!(biased; watch_copy, while_leading(cell.leadership(), |_| etcd.lead_move()));
+    tokio::join!(biased; watch_copy, etcd.stay_connected(), while_leading(cell.leadership(), |_| etcd.lead_move()));
 }
 
 impl Etcd {
@@ -72,7 +72,7 @@ impl Etcd {
             };
             tokio::select! {
                 biased;
-                () = until_state(&self.front.cell, |state| state.etcd_link().is_none()) => self.linked.forget(),
+                () = until_state(&self.front.cell, |state| state.etcd_link().is_none()) => {}
                 _ = duties => {}
             }
         }

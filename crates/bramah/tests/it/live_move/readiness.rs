@@ -1,0 +1,54 @@
+//! A replica connects to etcd before its clients need that.
+
+use std::io::{Read, Write};
+
+use super::*;
+
+fn sign_ins(etcd: &ProcessCell) -> Vec<String> {
+    let (mut stream, mut text) =
+        (std::net::TcpStream::connect(etcd.layout.addresses()).unwrap(), String::new());
+    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+    stream.read_to_string(&mut text).unwrap();
+    let counts =
+        |line: &&str| line.starts_with("grpc_server_started_total") && line.contains("\"Authenticate\"");
+    text.lines().filter(counts).map(str::to_owned).collect()
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn use_lease_as_root(cell: &ProcessCell) {
+    let login = Some(("root".to_owned(), "right".to_owned()));
+    let client = Upstream::new(Arc::new(Tcp), vec![cell.layout.addresses()], vec![login]);
+    client.call(methods::LEASE_GRANT, &pb::LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
+    assert_eq!(client.call(methods::LEASE_KEEP_ALIVE, &pb::LeaseId { id: 7 }).await.unwrap().ttl, 600);
+}
+
+/// Guarantee V-6.
+#[test]
+fn a_restarted_replica_signs_in_before_its_first_client_and_reports_a_wrong_password() {
+    let (etcd, mut cell) = (ProcessCell::start(1), cell_with_credentials());
+    cell.wait_for_leader();
+    [&etcd, &cell].into_iter().for_each(await_keyspace);
+    let root = pb::UserAddRequest { name: "root".into(), password: "right".into(), ..Default::default() };
+    call(&etcd, methods::USER_ADD, root).unwrap();
+    call(&etcd, methods::USER_GRANT_ROLE, pb::GrantRoleRequest { user: "root".into(), role: "root".into() })
+        .unwrap();
+    call(&etcd, methods::AUTH_ENABLE, pb::Empty {}).unwrap();
+    let file = cell.folder.path().join("credentials/_etcd/password");
+    std::fs::write(&file, "right").unwrap();
+    let as_root = ["--from-user", "root", "--from-password-file", file.to_str().unwrap()];
+    cell.json(&[&["etcd", "follow", "--from", &etcd.layout.addresses()], &as_root[..]].concat());
+
+    cell.replicas.remove(0).kill();
+    std::fs::write(&file, "wrong").unwrap();
+    start_again(&mut cell);
+    cell.replicas[0].wait_for_log("this replica cannot use etcd");
+    // The leader's own sign-in is over once its report has come and gone.
+    assert!(look_until(|| move_of(&cell)["problem"].take(), Value::is_string).is_string());
+    std::fs::write(&file, "right").unwrap();
+    cell.replicas[0].wait_for_log("this replica is connected to etcd");
+    assert!(look_until(|| move_of(&cell)["problem"].take(), Value::is_null).is_null());
+
+    let before = sign_ins(&etcd);
+    use_lease_as_root(&cell);
+    assert!(!before.is_empty() && sign_ins(&etcd) == before, "{before:?}");
+}
