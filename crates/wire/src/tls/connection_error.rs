@@ -155,8 +155,9 @@ fn alert_problem(alert: AlertDescription) -> Option<&'static str> {
             "refused our certificate, because it trusts other authorities: give it the ca.pem of this cell, or use a \
              certificate that one of them signed"
         }
+        // Servers written in Go, such as etcd, also send this if they got no certificate.
         AlertDescription::BadCertificate => {
-            "refused our certificate, because it is for another name: is it for this cell?"
+            "refused our certificate, because it is for another name or we presented none: is there one for this cell?"
         }
         AlertDescription::UnsupportedCertificate => {
             "refused our certificate, because it is for another purpose, such as for servers only"
