@@ -76,7 +76,8 @@ fn install(requirements: &Path, venv: &Path, log: &Path) -> Result<PathBuf> {
     create.args(["-m", "venv", "--clear"]).arg(venv);
     output(create, log, LIMIT)?;
     let mut pip = Command::new(&python);
-    pip.args(["-m", "pip", "install", "--disable-pip-version-check", "--requirement"]).arg(requirements);
+    pip.args(["-m", "pip", "install", "--no-compile", "--disable-pip-version-check", "--requirement"])
+        .arg(requirements);
     output(pip, log, LIMIT)?;
     fs::write(installed, wanted)?;
     Ok(python)

@@ -28,11 +28,11 @@ fn name(setting: &Setting) -> Result<String> {
 }
 
 /// Every tool uses the race detector's build, so that the dependencies are compiled only once. Leaving out debug
-/// information and collecting garbage less often make that cheaper.
+/// information and optimisation, and collecting garbage less often, make that cheaper.
 fn tool(setting: &Setting, program: impl AsRef<Path>, arguments: &[&str]) -> Result<Command> {
     let mut tool = command(program, arguments);
     let flags = format!(
-        "{} -race -buildvcs=false -gcflags=all=-dwarf=false",
+        "{} -race -buildvcs=false '-gcflags=all=-N -l -dwarf=false'",
         env::var("GOFLAGS").unwrap_or_default()
     );
     tool.current_dir(module(setting)?).env("GOFLAGS", flags).env("GORACE", GORACE).env("GOGC", "300");

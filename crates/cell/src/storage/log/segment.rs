@@ -238,7 +238,11 @@ impl<'a> Scanner<'a> {
         let window_end = self.window_start + self.window.len() as u64;
         if offset < self.window_start || offset + length as u64 > window_end {
             let wanted = length.max(WINDOW_BYTES).min((self.segment.size - offset) as usize);
-            self.window.resize(wanted, 0);
+            if self.window.len() < wanted {
+                // Unlike `resize`, this neither copies the old bytes nor writes zeros one at a time in a debug build.
+                self.window = vec![0; wanted];
+            }
+            self.window.truncate(wanted);
             self.window_start = offset;
             let read = self.segment.file.read_exact_at(&mut self.window, offset);
             read.map_err(LogError::read(&self.segment.path, offset))?;
