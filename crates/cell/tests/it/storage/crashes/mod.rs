@@ -3,7 +3,7 @@
 //! A *crash point* is a disk that may be found after a power cut: a script of operations, the change to the disk
 //! at which the power goes, how many of the unsynced changes of names survive, and for every unsynced sector and
 //! length whether it is kept, lost, torn or of some time between. Each is opened, compared with the model, written
-//! on, crashed and opened once more; of some the recovery itself is cut at each step, twice in a row.
+//! on, crashed and opened once more; of some the recovery itself is cut at each step, and with `--full` twice in a row.
 //!
 //! `cargo test` tries a fixed share. `BRAMAH_CRASH_POINTS=1000000` makes `every_crash_point` go on, with wider
 //! bounds and new seeds, until it has tried so many; `BRAMAH_CRASH_SEED` sets the first seed.
@@ -136,8 +136,10 @@ const SCRIPTS: &[(&str, &[Step])] = &[
     ),
 ];
 
-/// What `cargo test` tries.
+/// What `cargo xtask test --full` tries.
 const FIXED: Share = Share { exhaustive: 64, samples: 8, depth: 2, recoveries: 0, seed: 1 };
+/// What `cargo test` tries. It leaves out the second cut within a recovery.
+const USUAL: Share = Share { depth: 1, ..FIXED };
 /// What a storm tries in each round.
 const STORM: Share = Share { exhaustive: 1 << 12, samples: 64, depth: 2, recoveries: 1, seed: 1 };
 
@@ -183,7 +185,8 @@ fn report(line: &str) {
 fn every_crash_point() {
     let (least, began) = (number("BRAMAH_CRASH_POINTS").unwrap_or(0), Instant::now());
     let seed = number("BRAMAH_CRASH_SEED").unwrap_or(1);
-    let mut share = Share { seed, ..if least > 0 { STORM } else { FIXED } };
+    let fixed = if std::env::var_os("BRAMAH_FULL_TESTS").is_some() { FIXED } else { USUAL };
+    let mut share = Share { seed, ..if least > 0 { STORM } else { fixed } };
     let mut counts = round(share, least);
     while counts.points < least {
         share.seed += 1;
