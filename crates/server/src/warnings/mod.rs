@@ -71,6 +71,8 @@ pub(crate) struct Warnings {
     /// Whether the replica verifies client certificates, and also serves callers without one.
     pub(crate) admits_strangers: bool,
     pub(crate) room: Room,
+    /// Why this replica cannot use the etcd of a live move.
+    pub(crate) etcd_trouble: Arc<Mutex<Option<String>>>,
 }
 
 /// What the files for TLS gave.
@@ -102,6 +104,7 @@ impl Warnings {
             let problem = cell.read(move_status::of).map(|it| it.problem).filter(|it| !it.is_empty());
             all.extend(about(move_status::TOPIC, problem));
         }
+        all.extend(about(move_status::TOPIC, self.etcd_trouble.lock().clone()));
         if self.admits_strangers && cell.read(|state| state.keyspace_is_open()) {
             let text = "callers without a certificate may read and change everything: set `require_identity`, or set up ACLs";
             all.extend(about(ANONYMOUS, [text.to_owned()]));

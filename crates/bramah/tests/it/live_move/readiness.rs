@@ -15,11 +15,11 @@ fn sign_ins(etcd: &ProcessCell) -> Vec<String> {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn use_lease_as_root(cell: &ProcessCell) {
+async fn use_lease_as_root(cell: &ProcessCell) -> Result<i64, Status> {
     let login = Some(("root".to_owned(), "right".to_owned()));
     let client = Upstream::new(Arc::new(Tcp), vec![cell.layout.addresses()], vec![login]);
-    client.call(methods::LEASE_GRANT, &pb::LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
-    assert_eq!(client.call(methods::LEASE_KEEP_ALIVE, &pb::LeaseId { id: 7 }).await.unwrap().ttl, 600);
+    client.call(methods::LEASE_GRANT, &pb::LeaseGrantRequest { id: 7, ttl: 600 }).await?;
+    Ok(client.call(methods::LEASE_KEEP_ALIVE, &pb::LeaseId { id: 7 }).await?.ttl)
 }
 
 /// Guarantee V-6.
@@ -41,14 +41,32 @@ fn a_restarted_replica_signs_in_before_its_first_client_and_reports_a_wrong_pass
     cell.replicas.remove(0).kill();
     std::fs::write(&file, "wrong").unwrap();
     start_again(&mut cell);
-    cell.replicas[0].wait_for_log("this replica cannot use etcd");
+    let warns = || stdout(&cell.run(&["status"])).contains("it cannot use etcd: etcd refuses the passwords");
+    assert!(look_until(warns, |does| *does));
+    // A replica that repeated the sign-in would outlast the client's patience.
+    let is_explained = |it: &Result<i64, Status>| it.as_ref().is_err_and(|it| it.message.contains("_etcd"));
+    assert!(is_explained(&look_until(|| use_lease_as_root(&cell), is_explained)));
     // The leader's own sign-in is over once its report has come and gone.
     assert!(look_until(|| move_of(&cell)["problem"].take(), Value::is_string).is_string());
     std::fs::write(&file, "right").unwrap();
     cell.replicas[0].wait_for_log("this replica is connected to etcd");
     assert!(look_until(|| move_of(&cell)["problem"].take(), Value::is_null).is_null());
+    assert!(!look_until(warns, |does| !*does));
 
     let before = sign_ins(&etcd);
-    use_lease_as_root(&cell);
+    assert_eq!(use_lease_as_root(&cell), Ok(600));
     assert!(!before.is_empty() && sign_ins(&etcd) == before, "{before:?}");
+}
+
+#[test]
+fn a_discarded_move_leaves_no_connection_to_etcd() {
+    let (etcd, cell) = following();
+    cell.replicas[0].wait_for_log("this replica is connected to etcd");
+    let port: u16 = etcd.layout.addresses().rsplit_once(':').unwrap().1.parse().unwrap();
+    // A connection to that port in the state ESTABLISHED.
+    let is_open =
+        || std::fs::read_to_string("/proc/net/tcp").unwrap().contains(&format!("0100007F:{port:04X} 01 "));
+    assert!(look_until(is_open, |is| *is));
+    cell.json(&["etcd", "finish", "--discard"]);
+    assert!(!look_until(is_open, |is| !*is));
 }

@@ -159,7 +159,7 @@ impl Etcd {
         // Last, so that the operator has seen what else `force` passes over.
         if !force && changed == fence::Changed::MaybePassword {
             return Err(refusal(
-                "a password was changed in etcd, or a call of an interrupted switch arrived late; give --force if no password was changed, or run `bramah etcd finish --discard`, and follow again",
+                "a password was changed in etcd, a change of users or roles was undone there, or a call of an interrupted switch arrived late; give --force if no password was changed, or run `bramah etcd finish --discard`, and follow again",
             ));
         }
         self.enter(link.turn, Phase::Preparing, "").await

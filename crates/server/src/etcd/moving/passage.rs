@@ -5,9 +5,10 @@ use std::time::Duration;
 use bramah_cell::internal::Backoff;
 use bramah_etcd::{Code, Status};
 use bramah_machine::internal::moving::{Link, Phase};
+use bramah_machine::keyspace::Error;
 use tokio::time::{Instant, timeout};
 
-use super::record::PATIENCE;
+use super::record::{PATIENCE, explained};
 use crate::etcd::service::Etcd;
 use crate::etcd::writer::CALL_LIMIT;
 use crate::front::LOOK_EVERY;
@@ -53,20 +54,29 @@ impl Passage {
 }
 
 impl Etcd {
-    /// Waits before the next try, and fails if no time is left for one.
+    /// Whether etcd has refused the credentials of this replica, although no fence is in the way.
+    async fn lacks_credentials(&self, link: &Link, why: &Status) -> bool {
+        (*why == Status::AUTH_FAILED || *why == Error::UserEmpty.into())
+            && link.phase == Phase::Following
+            && self.confirm_turn(link.turn).await.is_ok()
+    }
+
+    /// Waits before the next try, and fails if no time is left for one, or if it would fail too.
     pub(super) async fn pause(&self, link: &Link, passage: &mut Passage, why: Status) -> Result<(), Status> {
-        if timeout(passage.backoff.fail(), self.until_turn_ends(link.turn)).await.is_ok() {
-            passage.backoff.reset();
-        }
-        if Instant::now() < passage.deadline {
-            return Ok(());
+        if !self.lacks_credentials(link, &why).await {
+            if timeout(passage.backoff.fail(), self.until_turn_ends(link.turn)).await.is_ok() {
+                passage.backoff.reset();
+            }
+            if Instant::now() < passage.deadline {
+                return Ok(());
+            }
         }
         self.linked.reread(PATIENCE);
         Err(match passage.is_repeated {
             true => Status::TIMED_OUT,
             false => Status::new(
                 Code::Unavailable,
-                format_args!("etcdserver: the cell cannot pass the call on to etcd: {why}"),
+                format_args!("etcdserver: the cell cannot pass the call on to etcd: {}", explained(&why)),
             ),
         })
     }

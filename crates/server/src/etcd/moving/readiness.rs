@@ -10,7 +10,7 @@ use bramah_etcd::{Status, pb};
 use bramah_machine::internal::moving::Phase;
 use tokio::time::sleep;
 
-use super::record::PATIENCE;
+use super::record::{PATIENCE, explained};
 use crate::etcd::service::Etcd;
 use crate::front::LOOK_EVERY;
 
@@ -25,11 +25,11 @@ impl Etcd {
     pub(super) async fn stay_connected(&self) {
         loop {
             // Without a move, no entry should wake this task.
-            while self.link().is_none() {
+            while self.link().is_none_or(|link| link.phase == Phase::Discarded) {
                 sleep(LOOK_EVERY).await;
             }
             let mut was_ready = None;
-            while let Some(link) = self.link() {
+            while let Some(link) = self.link().filter(|link| link.phase != Phase::Discarded) {
                 tokio::select! {
                     biased;
                     () = self.until_turn_ends(link.turn) => {}
@@ -37,6 +37,7 @@ impl Etcd {
                     () = self.check_regularly(link.phase, &mut was_ready),
                         if matches!(link.phase, Phase::Following | Phase::Leading) => {}
                 }
+                self.warn_of(None);
             }
             self.linked.forget();
         }
@@ -47,12 +48,14 @@ impl Etcd {
         let mut pause = PATIENCE;
         loop {
             let result = self.use_connections(phase).await;
-            match &result {
+            let trouble = result.as_ref().err().map(|why| format!("it cannot use etcd: {}", explained(why)));
+            match &trouble {
                 _ if *was_ready == Some(result.is_ok()) => {}
-                Ok(()) => tracing::info!("this replica is connected to etcd"),
-                Err(status) => tracing::warn!(%status, "this replica cannot use etcd"),
+                None => tracing::info!("this replica is connected to etcd"),
+                Some(trouble) => tracing::warn!("this replica is not ready for the move, because {trouble}"),
             }
             *was_ready = Some(result.is_ok());
+            self.warn_of(trouble);
             pause = match &result {
                 Err(status) if is_denial(status) => LONGEST_PAUSE.min(2 * pause),
                 _ => PATIENCE,
@@ -62,6 +65,10 @@ impl Etcd {
                 self.linked.reread(PATIENCE);
             }
         }
+    }
+
+    fn warn_of(&self, trouble: Option<String>) {
+        *self.front.sources.warnings.etcd_trouble.lock() = trouble;
     }
 
     /// Makes the calls that clients would make, so that these meet any broken connection or ended token first.
@@ -80,6 +87,7 @@ impl Etcd {
             Ok(())
         };
         let (renewing, outside) = tokio::join!(biased; renewing, outside);
-        outside.and(renewing)
+        // Without that user, this replica could not pass keep-alives on during a switch.
+        outside.and(renewing).and_then(|()| etcd.cell_user().map(drop))
     }
 }

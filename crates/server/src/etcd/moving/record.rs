@@ -34,9 +34,7 @@ pub(super) fn refusal(why: impl ToString) -> Status {
 /// A wrong password shows as a denial of the next login, which may be none at all.
 pub(super) fn explained(status: &Status) -> String {
     match is_denial(status) {
-        true => format!(
-            "etcd refuses the passwords in the folder _etcd of the leader's `mirror_credentials` ({status})"
-        ),
+        true => format!("etcd refuses the passwords in the folder _etcd of `mirror_credentials` ({status})"),
         false => status.to_string(),
     }
 }

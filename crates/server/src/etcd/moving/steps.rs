@@ -28,6 +28,8 @@ const UNFENCED: &str =
 
 const OTHER_PASSWORD: &str = "_etcd/password is not the password that root had at `follow`, and etcd 3.4 would get it in a switch back; correct the file on all replicas, or discard the copy if you have changed the password";
 
+const STANDBY_BEHIND: &str = "etcd did not get the last writes in time; try again with fewer writes";
+
 const TAKEN: &str = "the fence was lifted meanwhile, or belongs to another cell";
 
 const RETURNING: &str = "the keyspace is closed until the restarted cell has seen that etcd is still fenced, or until `bramah etcd finish`";
@@ -118,7 +120,7 @@ impl Etcd {
                 Phase::Alone => self.watch_fence(link.turn).await,
                 Phase::Draining => {
                     sleep(SWITCH_LIMIT.saturating_sub(began.elapsed())).await;
-                    self.enter(link.turn, Phase::Leading, "etcd did not get the last writes in time").await
+                    self.enter(link.turn, Phase::Leading, STANDBY_BEHIND).await
                 }
                 _ => pending().await,
             };
