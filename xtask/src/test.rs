@@ -160,9 +160,7 @@ fn real_time_steps<'a>(
     }
     steps.extend([
         slow_step("dashboard", extent, move || the_dashboard(root, bramah)),
-        slow_step("openapi", extent, move || {
-            optional("openapi", openapi::problems(root, bramah), openapi::NOT_INSTALLED)
-        }),
+        slow_step("openapi", extent, move || tallied("openapi", &openapi::tally(root, bramah))),
         slow_step("etcd3gw", extent, move || tallied("etcd3gw", &conformance::fixed_share(root, bramah))),
     ]);
     if extent == Extent::Full {
