@@ -24,8 +24,8 @@ const KEYSPACE: u32 = 23;
 const SET_TOKEN_KEY: u32 = 9;
 
 impl State {
-    /// Removes all session secrets and the signing key for etcd tokens, so that nobody who reads this copy of
-    /// the state can impersonate a client. The copy must not be used to continue the cell.
+    /// Removes all session secrets, the signing key for etcd tokens and the password of a live move, so that nobody who
+    /// reads this copy of the state can impersonate a client or a replica. The copy must not be used to continue the cell.
     pub fn remove_secrets(&mut self) {
         let sessions = self.sessions.sessions.iter();
         let without = |session: &Session| Session { secret: [0; SECRET_BYTES], ..session.clone() };
@@ -34,6 +34,7 @@ impl State {
             self.nonces.insert(Arc::from(shortened(&key)), kept);
         }
         self.keyspace.auth.token_key = None;
+        self.remove_secret_of_move();
     }
 
     /// A [digest](State::digest) that is the same for a state and for its copies without secrets.
@@ -108,6 +109,10 @@ fn without_secret(encoded: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
             }
             Command::Keyspace(call)
         }
+        Op::Move(step) => {
+            let encode = |step| tagged::encode(&identity, &step).expect("a step can be encoded");
+            return Ok(step.without_secret().map(encode));
+        }
         Op::Plain(_)
         | Op::WriteMap(_)
         | Op::Mirror(_)
@@ -119,7 +124,6 @@ fn without_secret(encoded: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
         | Op::BeginTimeline(_)
         | Op::SetSpare(_)
         | Op::NoteProgress(_)
-        | Op::Move(_)
         | Op::LiftFence(_) => return Ok(None),
     };
     Request { identity, command }.encode_with(&conditions.unwrap_or_default()).map(Some)
@@ -128,6 +132,7 @@ fn without_secret(encoded: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::internal::moving::{Move, MoveStep};
     use crate::keyspace::Call;
     use crate::testing::*;
     use crate::{Answer, OpenSession};
@@ -181,6 +186,26 @@ mod tests {
                 (5, 2, Some(99))
             );
         }
+    }
+
+    #[test]
+    fn neither_a_copy_nor_a_batch_reveals_the_password_of_a_move() {
+        let (secret, mut state) = (Some(u128::MAX / 3), Cell::newest().state);
+        let encoded = postcard::to_stdvec(&secret).unwrap();
+        let reveals = |bytes: &[u8]| bytes.windows(encoded.len()).any(|window| window == encoded);
+        let step = MoveStep::Begin { addresses: Vec::new(), advertised: Vec::new(), cluster: 1, secret };
+        let mut batch = BatchBuilder::new();
+        batch.push_encoded(&tagged::encode(&Identity::Anonymous, &Move { turn: 7, step }).unwrap()).unwrap();
+        let entry = batch.finish_at(state.time_ms(), 99);
+        let (mut replayed, without) = (state.clone(), batch_without_secrets(entry.clone()).unwrap());
+        assert!(reveals(&entry) && !reveals(&without));
+
+        state.apply_batch(&entry, 1, &mut Vec::new()).unwrap();
+        replayed.apply_batch(&without, 1, &mut Vec::new()).unwrap();
+        assert!(reveals(&snapshot(&state)));
+        state.remove_secrets();
+        assert!(!reveals(&snapshot(&state)));
+        assert_eq!(replayed.digest(), state.digest());
     }
 
     /// Otherwise the replay would open a second session, and all later sessions would get other numbers.

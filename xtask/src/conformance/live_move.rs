@@ -35,6 +35,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     move_there_and_back(setting, &mut pair, "etcd 3.7", tally)?;
     drop(pair);
     move_from_distant_etcd(&Setting { folder: setting.folder.join("distant"), ..setting.clone() }, tally)?;
+    move_with_wrong_file(&Setting { folder: setting.folder.join("wrong-file"), ..setting.clone() }, tally)?;
 
     let older = setting.with_go(go_programs::older_etcds)?;
     let is_oldest = |etcd: &PathBuf| {
@@ -88,6 +89,22 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     Ok(())
 }
 
+fn locks_at_all_replicas(pair: &Pair<'_>, ttl: u32) -> Result<Vec<Running>> {
+    let hold = |replica: usize| {
+        let (control, name) = (pair.client_of(replica)?, format!("held-{ttl}-{replica}"));
+        let holder = control.start(&name, &format!("lock {name} --ttl {ttl}"))?;
+        holder.prints(&format!("{name}/")).map(|()| holder)
+    };
+    (0..3).map(hold).collect()
+}
+
+fn all_hold(holders: &[Running]) -> Result<()> {
+    holders.iter().try_for_each(|it| {
+        ensure!(it.process.is_alive()?, "{}", read(&it.log));
+        Ok(())
+    })
+}
+
 /// A round trip to this etcd takes 300 ms, so a keep-alive for the shortest lease has no time to sign in.
 fn move_from_distant_etcd(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let mut etcd = Cluster::new(&setting.etcd()?, &setting.folder.join("etcd"), 1, "")?;
@@ -99,24 +116,10 @@ fn move_from_distant_etcd(setting: &Setting, tally: &mut Tally) -> Result<()> {
     );
     let etcd = Pair::with_auth(setting, etcd)?;
     let pair = Pair::follow_at(setting, etcd, format!("--from {distant}"))?;
-    let holders = |ttl: u32| -> Result<Vec<Running>> {
-        let hold = |replica: usize| {
-            let (control, name) = (pair.client_of(replica)?, format!("held-{ttl}-{replica}"));
-            let holder = control.start(&name, &format!("lock {name} --ttl {ttl}"))?;
-            holder.prints(&format!("{name}/")).map(|()| holder)
-        };
-        (0..3).map(hold).collect()
-    };
-    let all_hold = |holders: &[Running]| {
-        holders.iter().try_for_each(|it| {
-            ensure!(it.process.is_alive()?, "{}", read(&it.log));
-            Ok(())
-        })
-    };
     tally.step(
         "a distant etcd: the first client of each replica keeps a lease of 2 s, while tokens end",
         || {
-            let holders = holders(2)?;
+            let holders = locks_at_all_replicas(&pair, 2)?;
             sleep(2 * JWT_LIFE);
             all_hold(&holders)?;
             contains(&refusal(pair.order("switch"))?, "far from each other or from etcd")?;
@@ -124,13 +127,39 @@ fn move_from_distant_etcd(setting: &Setting, tally: &mut Tally) -> Result<()> {
         },
     )?;
     tally.step("a distant etcd: the shortest lease that is allowed survives three switches", || {
-        let holders = holders(6)?;
+        let holders = locks_at_all_replicas(&pair, 6)?;
         within(60, || pair.order("switch"))?;
         pair.order("switch --back").and_then(|_| pair.order("switch"))?;
         all_hold(&holders)?;
         (0..3).try_for_each(|replica| {
             pair.client_of(0)?.prints("get held --prefix", &format!("held-6-{replica}/"))
         })
+    })
+}
+
+/// A replica that was kept out by the fence could not sign in to this etcd before the shortest lease ends.
+fn move_with_wrong_file(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let etcd = Cluster::new(&setting.etcd()?, &setting.folder.join("etcd"), 1, "--bcrypt-cost 15")?;
+    let mut etcd = Pair::with_auth(setting, etcd)?;
+    // etcdctl signs in again for its keep-alives, so only the password of root may be costly.
+    etcd.options.clear();
+    etcd.crash(0)?;
+    let root = Control::new(setting, &etcd.urls())?.with_flags("--user root:secret");
+    for line in ["user delete application", "user add application:secret", "user grant-role application all"]
+    {
+        root.run(line)?;
+    }
+    let mut pair = Pair::follow(setting, etcd)?;
+    tally.step("a replica with a wrong password of the fence keeps its locks in a switch back", || {
+        pair.order("switch")?;
+        pair.restart_follower_with_wrong_password()?;
+        let holders = locks_at_all_replicas(&pair, 2)?;
+        pair.order("switch --back")?;
+        sleep(Duration::from_secs(3));
+        all_hold(&holders)
+    })?;
+    tally.step("that replica keeps the next switch from beginning", || {
+        contains(&refusal(pair.order("switch"))?, "fence-password differs")
     })
 }
 

@@ -45,6 +45,18 @@ fn has_tls(etcd: &Cluster) -> bool {
     etcd.members[0].advertised != etcd.members[0].clients
 }
 
+/// Kills and restarts a member, which is chosen by the leader's index. With Auth, only the metrics tell everybody that.
+fn crash(cluster: &mut Cluster, choose: impl Fn(usize) -> usize) -> Result<()> {
+    cluster.all_alive()?;
+    let leads = |index: &usize| {
+        http::get_text(cluster.address(*index), "/metrics")
+            .is_ok_and(|it| it.contains("\netcd_server_is_leader 1"))
+    };
+    let leader = within(30, || (0..3).find(leads).context("nobody leads"))?;
+    cluster.crash(choose(leader))?;
+    within(60, || (0..3).try_for_each(|index| http::get(cluster.address(index), "/health").map(drop)))
+}
+
 impl<'a> Pair<'a> {
     /// Starts an etcd that demands certificates and passwords. It also has ports without TLS, for its metrics.
     pub(super) fn secured_etcd(setting: &Setting, store: &Store) -> Result<Cluster> {
@@ -154,20 +166,19 @@ impl<'a> Pair<'a> {
         Ok(Control::new(self.setting, self.cell.address(replica))?.with_flags(APPLICATION))
     }
 
-    /// Kills the leader of the cell, and then that of etcd. With Auth, only the metrics tell everybody who that is.
+    /// Gives a follower its own credentials, with another password of the fence.
+    pub(super) fn restart_follower_with_wrong_password(&mut self) -> Result<()> {
+        let folder = self.setting.folder.join("cell/wrong/_etcd");
+        fs::create_dir_all(&folder)?;
+        fs::write(folder.join("password"), "secret")?;
+        fs::write(folder.join("fence-password"), "wrong")?;
+        "--mirror-credentials wrong".clone_into(&mut self.cell.options);
+        crash(&mut self.cell, |leader| (leader + 1) % 3)
+    }
+
+    /// Kills the leader of the cell, and then that of etcd.
     pub(super) fn kill_leaders(&mut self) -> Result<()> {
-        for cluster in [&mut self.cell, &mut self.etcd] {
-            cluster.all_alive()?;
-            let leads = |index: &usize| {
-                http::get_text(cluster.address(*index), "/metrics")
-                    .is_ok_and(|it| it.contains("\netcd_server_is_leader 1"))
-            };
-            let leader = within(30, || (0..3).find(leads).context("nobody leads"))?;
-            cluster.crash(leader)?;
-            within(60, || {
-                (0..3).try_for_each(|index| http::get(cluster.address(index), "/health").map(drop))
-            })?;
-        }
+        [&mut self.cell, &mut self.etcd].into_iter().try_for_each(|it| crash(it, |leader| leader))?;
         self.until_current()
     }
 

@@ -1,11 +1,12 @@
 //! The user as which the replicas work in etcd, from the first switch until the move is discarded.
 //!
-//! A switch invalidates tokens, and keep-alives must not wait for etcd to hash a password then. So each replica stretches the password
-//! of the fence once, and etcd stores a cheap hash of the result. A guess at that password still costs a whole hash.
+//! Its password is in the replicated state, so no replica can have a wrong one. It is random, so a cheap hash protects it. That
+//! matters because a switch invalidates tokens, and keep-alives must not wait for etcd to hash a password then.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bramah_machine::keyspace::{Error, ROOT};
+use sha2::{Digest, Sha256};
 
 use super::upstream::{Login, Upstream, unless};
 use crate::methods::{USER_ADD, USER_CHANGE_PASSWORD, USER_DELETE, USER_GRANT_ROLE, USER_LIST};
@@ -14,17 +15,14 @@ use crate::{Status, pb};
 /// The id of the move follows.
 const PREFIX: &str = "bramah-cell-";
 
-/// The costs of bcrypt: etcd's default, and the lowest.
-const STRETCHING_COST: u32 = 10;
-const CHECKING_COST: u32 = 4;
+/// The lowest cost of bcrypt.
+const COST: u32 = 4;
 
 /// Its credentials.
 #[derive(Clone)]
 pub struct CellUser {
     id: u64,
     password: String,
-    pub(super) hash: String,
-    fence_password: String,
 }
 
 impl std::fmt::Debug for CellUser {
@@ -38,19 +36,20 @@ fn name_of(id: u64) -> String {
 }
 
 impl CellUser {
-    /// The user of the move with this id. This blocks for the time of a hash.
-    pub fn derive(id: u64, fence_password: String) -> CellUser {
-        let hash = |text: &str, cost| {
-            let hashed = bcrypt::hash_with_salt(text, cost, u128::from(id).to_le_bytes());
-            hashed.expect("the cost is valid").to_string()
-        };
-        let password = hash(&fence_password, STRETCHING_COST);
-        CellUser { id, hash: hash(&password, CHECKING_COST), password, fence_password }
+    /// The user of the move with this id and secret.
+    pub fn new(id: u64, secret: u128) -> CellUser {
+        CellUser { id, password: format!("{secret:032x}") }
     }
 
-    /// The password from which it was derived.
-    pub fn fence_password(&self) -> &str {
-        &self.fence_password
+    /// Tells passwords apart, but nothing about them to somebody without the secret.
+    pub fn digest(&self, password: &str) -> u64 {
+        let digest = Sha256::new().chain_update(&self.password).chain_update(password).finalize();
+        u64::from_le_bytes(*digest.first_chunk().expect("it has 32 bytes"))
+    }
+
+    pub(super) fn hash(&self) -> String {
+        let hashed = bcrypt::hash_with_salt(&self.password, COST, u128::from(self.id).to_le_bytes());
+        hashed.expect("the cost is valid").to_string()
     }
 
     /// The id of the move, if this is the name of such a user.
@@ -68,7 +67,7 @@ impl CellUser {
         let name = name_of(self.id);
         add_administrator(etcd, &name, &self.password).await?;
         // etcd accepts a hash only for a user that exists.
-        set_password(etcd, &name, self.hash.as_bytes(), None).await?;
+        set_password(etcd, &name, self.hash().as_bytes(), None).await?;
         etcd.sign_in().await
     }
 }
@@ -124,12 +123,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_password_is_costly_to_guess_and_cheap_to_check() {
-        let user = CellUser::derive(0xab, "secret".to_owned());
+    fn the_password_is_cheap_to_check_and_keys_the_digests() {
+        let user = CellUser::new(0xab, 5);
         let (name, password) = user.login().unwrap();
         assert_eq!([&*name, "bramah-cell-ab"].map(CellUser::move_of), [Some(0xab), None]);
-        assert!(password.starts_with("$2b$10$") && bcrypt::verify("secret", &password).unwrap());
-        assert!(user.hash.starts_with("$2b$04$") && bcrypt::verify(&password, &user.hash).unwrap());
-        assert_ne!(CellUser::derive(0xac, "secret".to_owned()).password, password);
+        assert!(user.hash().starts_with("$2b$04$") && bcrypt::verify(&password, &user.hash()).unwrap());
+        assert_ne!(user.digest("fence"), user.digest("other"));
+        assert_ne!(user.digest("fence"), CellUser::new(0xab, 6).digest("fence"));
     }
 }

@@ -138,6 +138,7 @@ pub async fn prepare(
     etcd: &Upstream,
     auth: &Auth,
     own: &CellUser,
+    password: &str,
     reliance: &Reliance,
 ) -> Result<(), Status> {
     let before = Before::of(auth);
@@ -146,18 +147,18 @@ pub async fn prepare(
     record(etcd, postcard::to_stdvec(&before).expect("it can be encoded")).await?;
     extend(etcd, &Reliance::default(), reliance).await?;
     for user in [NAME, ROOT].into_iter().filter(|user| *user == NAME || !before.is_enabled) {
-        add_administrator(etcd, user, own.fence_password()).await?;
+        add_administrator(etcd, user, password).await?;
     }
     Ok(())
 }
 
 /// Takes all roles away, and changes the password of `root`.
-pub async fn close(etcd: &Upstream, auth: &Auth, own: &CellUser) -> Result<(), Status> {
+pub async fn close(etcd: &Upstream, auth: &Auth, own: &CellUser, password: &str) -> Result<(), Status> {
     let before = Before::of(auth);
     let revocations = stream::iter(before.revoked()).map(|(user, role)| revoke(etcd, user, role));
     revocations.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
     if before.root.flatten().is_some() {
-        set_password(etcd, ROOT, own.hash.as_bytes(), Some(own.fence_password())).await?;
+        set_password(etcd, ROOT, own.hash().as_bytes(), Some(password)).await?;
     }
     if !before.is_enabled {
         etcd.call(AUTH_ENABLE, &pb::Empty {}).await?;

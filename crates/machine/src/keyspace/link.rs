@@ -36,6 +36,10 @@ pub struct Link {
     pub bcrypt_cost: Option<u32>,
     /// The shortest time to live that survives the present switch.
     pub shortest_ttl: i64,
+    /// The password with which all replicas pass the fence. Backups lack it.
+    pub secret: Option<u128>,
+    /// Identifies the leader's copy of the operator's password for the fence, so that each replica can compare its own.
+    pub fence_digest: Option<u64>,
 }
 
 impl Link {

@@ -31,7 +31,7 @@ pub struct Move {
 #[allow(clippy::exhaustive_enums, missing_docs, reason = "part of the stored format")]
 pub enum MoveStep {
     /// Closes an unused keyspace for the import from this etcd.
-    Begin { addresses: Vec<String>, advertised: Vec<String>, cluster: u64 },
+    Begin { addresses: Vec<String>, advertised: Vec<String>, cluster: u64, secret: Option<u128> },
     /// Enters a phase, if the keyspace equals etcd at the `revision`.
     Enter { phase: Phase, revision: Option<i64>, why: String },
     /// Repeats the revisions of etcd that follow `after`, up to one that must wait for another cell.
@@ -54,9 +54,18 @@ pub enum MoveStep {
     SetMembers(Vec<String>),
     /// Records how long the next switch may delay keep-alives.
     SetPauses { bcrypt_cost: Option<u32>, shortest_ttl: i64 },
+    /// Records the digest of the leader's password for the fence.
+    SetFenceDigest(u64),
 }
 
 impl Move {
+    /// `None` if it has no secret.
+    pub(crate) fn without_secret(mut self) -> Option<Move> {
+        let MoveStep::Begin { secret, .. } = &mut self.step else { return None };
+        *secret = None;
+        Some(self)
+    }
+
     pub(crate) fn may_take_long(&self) -> bool {
         let MoveStep::Copy { revisions, .. } = &self.step else { return false };
         let is_one = |it: &Change| {
@@ -67,8 +76,8 @@ impl Move {
 
     pub(crate) fn apply(self, state: &mut State, effects: &mut Effects) -> Result<(), Refusal> {
         let Move { turn, step } = self;
-        if let MoveStep::Begin { addresses, advertised, cluster } = step {
-            return state.begin_move(addresses, advertised, cluster, turn);
+        if let MoveStep::Begin { addresses, advertised, cluster, secret } = step {
+            return state.begin_move(addresses, advertised, cluster, secret, turn);
         }
         let overtaken = || Refusal::invalid("the move has gone on meanwhile; see `bramah etcd status`");
         let mut link =
@@ -102,6 +111,7 @@ impl Move {
             MoveStep::Compared { revision, difference } if difference.is_empty() => link.compared = revision,
             MoveStep::Compared { difference, .. } => link.difference = difference,
             MoveStep::SetAuthRevision(revision) => link.auth_revision = revision,
+            MoveStep::SetFenceDigest(digest) => link.fence_digest = Some(digest),
             MoveStep::SetMembers(advertised) => link.follow_members(advertised),
             MoveStep::SetPauses { bcrypt_cost, shortest_ttl } => {
                 (link.bcrypt_cost, link.shortest_ttl) = (bcrypt_cost, shortest_ttl)
@@ -210,6 +220,7 @@ impl State {
         addresses: Vec<String>,
         advertised: Vec<String>,
         cluster: u64,
+        secret: Option<u128>,
         turn: u64,
     ) -> Result<(), Refusal> {
         let is_new = [1, self.tree.first_generation as i64].contains(&self.keyspace.store().revision());
@@ -243,6 +254,8 @@ impl State {
                     id: turn,
                     bcrypt_cost: None,
                     shortest_ttl: 0,
+                    secret,
+                    fence_digest: None,
                 };
                 self.set_etcd_link(Some(link));
                 return Ok(());
@@ -310,6 +323,12 @@ impl State {
         {
             let reached = self.keyspace.store().revision();
             self.set_etcd_link(Some(Link { reached, ..entered(Link::clone(link), Phase::Restored) }));
+        }
+    }
+
+    pub(crate) fn remove_secret_of_move(&mut self) {
+        if let Some(link) = self.etcd_link() {
+            self.set_etcd_link(Some(Link { secret: None, ..Link::clone(link) }));
         }
     }
 

@@ -3,15 +3,14 @@
 use std::io::{ErrorKind, Read};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bramah_etcd::moving::{CellUser, Login, Upstream, fence};
 use bramah_etcd::{Code, Status};
+use bramah_machine::internal::moving::Link;
 use bramah_machine::keyspace::ROOT;
 use bramah_machine::text_lines;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::Instant;
 
 use crate::mirrors::Dialer;
 
@@ -24,14 +23,12 @@ const MAX_PASSWORD_BYTES: usize = 72;
 pub(super) struct Linked {
     dialer: Dialer,
     known: Mutex<Option<Arc<Connections>>>,
-    /// Reading the files may include a hash, so one call does it for all.
+    /// One call reads the files for all.
     reading: tokio::sync::Mutex<()>,
     /// Whether watches would miss changes, because the copy does not follow etcd.
     pub(super) is_stale: watch::Sender<bool>,
     /// One read at a time is compared with the copy.
     pub(super) sampling: Arc<Semaphore>,
-    /// When the files were read, or `None` if they must be read again.
-    read_at: Mutex<Option<Instant>>,
 }
 
 pub(super) struct Connections {
@@ -45,28 +42,28 @@ pub(super) struct Connections {
     /// That of the move.
     pub(super) id: u64,
     addresses: Vec<String>,
-    login: Login,
+    pub(super) login: Login,
     user: Option<CellUser>,
+    fence_password: Option<String>,
 }
 
 impl Connections {
-    pub(super) fn cell_user(&self) -> Result<&CellUser, Status> {
-        let missing = "the fence needs a password in the file _etcd/fence-password of `mirror_credentials`, on every replica";
-        let refuse = |why| Err(Status::of(Code::FailedPrecondition, why));
-        match (&self.user, &self.login) {
-            (None, _) => refuse(missing),
-            (Some(own), Some((user, password)))
-                if own.fence_password() == password || user == fence::NAME =>
-            {
-                refuse(
-                    "_etcd/fence-password must differ from _etcd/password, or the fence would not keep root out",
-                )
+    /// What it takes to build the fence: the user of the replicas, and the password for the operator.
+    pub(super) fn for_fence(&self) -> Result<(&CellUser, &str), Status> {
+        let why = match (&self.user, &self.fence_password, &self.login) {
+            (None, ..) => "a restored cell cannot fence etcd",
+            (_, None, _) => {
+                "the fence needs a password in the file _etcd/fence-password of `mirror_credentials`, on every replica"
             }
-            (Some(own), _) if own.fence_password().len() > MAX_PASSWORD_BYTES => {
-                refuse("_etcd/fence-password may have at most 72 bytes")
+            (_, Some(own), Some((user, password))) if own == password || user == fence::NAME => {
+                "_etcd/fence-password must differ from _etcd/password, or the fence would not keep root out"
             }
-            (Some(own), _) => Ok(own),
-        }
+            (_, Some(own), _) if own.len() > MAX_PASSWORD_BYTES => {
+                "_etcd/fence-password may have at most 72 bytes"
+            }
+            (Some(user), Some(own), _) => return Ok((user, own)),
+        };
+        Err(Status::of(Code::FailedPrecondition, why))
     }
 
     pub(super) fn root_password(&self) -> Option<&str> {
@@ -77,47 +74,53 @@ impl Connections {
 impl Linked {
     pub(super) fn new(dialer: Dialer) -> Linked {
         let (is_stale, sampling) = (watch::Sender::new(false), Arc::new(Semaphore::new(1)));
-        Linked {
-            dialer,
-            known: Mutex::default(),
-            reading: tokio::sync::Mutex::default(),
-            is_stale,
-            sampling,
-            read_at: Mutex::default(),
-        }
+        Linked { dialer, known: Mutex::default(), reading: tokio::sync::Mutex::default(), is_stale, sampling }
     }
 
-    pub(super) async fn to(&self, id: u64, addresses: &[String]) -> Result<Arc<Connections>, Status> {
-        let known = || self.known.lock().clone().filter(|it| it.id == id);
-        let current = || known().filter(|it| it.addresses == addresses && self.read_at.lock().is_some());
-        if let Some(connections) = current() {
+    pub(super) async fn to(&self, link: &Link) -> Result<Arc<Connections>, Status> {
+        if let Some(connections) = self.known_for(link) {
             return Ok(connections);
         }
         let _reading = self.reading.lock().await;
-        if let Some(connections) = current() {
-            return Ok(connections);
+        match self.known_for(link) {
+            Some(connections) => Ok(connections),
+            None => self.replace(link).await,
         }
-        let (dialer, members, user) =
-            (self.dialer.clone(), addresses.to_vec(), known().and_then(|it| it.user.clone()));
-        let read = move || connections(&dialer, id, members, user);
-        let mut connections = match self.dialer.fence_password {
-            Some(_) => read()?,
-            None => tokio::task::spawn_blocking(read).await.map_err(|_| Status::STOPPED)??,
-        };
-        if let Some(earlier) = known().filter(|it| it.addresses == addresses) {
+    }
+
+    /// Reads the files again, for the next sign-in. Calls go on meanwhile, and also if that fails.
+    pub(super) async fn reread(&self, link: &Link) -> Result<Arc<Connections>, Status> {
+        let _reading = self.reading.lock().await;
+        self.replace(link).await
+    }
+
+    fn known_for(&self, link: &Link) -> Option<Arc<Connections>> {
+        self.known.lock().clone().filter(|it| it.id == link.id && it.addresses == link.addresses)
+    }
+
+    async fn replace(&self, link: &Link) -> Result<Arc<Connections>, Status> {
+        let mut connections = self.fresh(link.id, link.addresses.clone(), link.secret).await?;
+        if let Some(earlier) = self.known_for(link) {
             connections.outside = connections.outside.succeeding(&earlier.outside);
             connections.inside = connections.inside.succeeding(&earlier.inside);
             connections.renewing = connections.renewing.succeeding(&earlier.renewing);
         }
-        let connections = Arc::new(connections);
-        *self.read_at.lock() = Some(Instant::now());
-        *self.known.lock() = Some(Arc::clone(&connections));
-        Ok(connections)
+        Ok(Arc::clone(self.known.lock().insert(Arc::new(connections))))
     }
 
-    /// Has the files read again for the next sign-in, unless that was done within this time.
-    pub(super) fn reread(&self, after: Duration) {
-        self.read_at.lock().take_if(|at| at.elapsed() >= after);
+    /// Connections that are not kept.
+    pub(super) async fn fresh(
+        &self,
+        id: u64,
+        addresses: Vec<String>,
+        secret: Option<u128>,
+    ) -> Result<Connections, Status> {
+        let (dialer, user) = (self.dialer.clone(), secret.map(|secret| CellUser::new(id, secret)));
+        let read = move || connections(&dialer, id, addresses, user);
+        match self.dialer.fence_password {
+            Some(_) => read(),
+            None => tokio::task::spawn_blocking(read).await.map_err(|_| Status::STOPPED)?,
+        }
     }
 
     /// Closes the connections.
@@ -130,23 +133,20 @@ fn connections(
     dialer: &Dialer,
     id: u64,
     addresses: Vec<String>,
-    earlier: Option<CellUser>,
+    user: Option<CellUser>,
 ) -> Result<Connections, Status> {
     let has_tls = addresses.iter().any(|address| address.starts_with(HTTPS));
     let (transport, folder) =
         dialer.to_etcd(has_tls).map_err(|failure| Status::new(Code::FailedPrecondition, failure.message))?;
     let read = |name: &str| folder.as_ref().map_or(Ok(None), |folder| read_line(&folder.join(name)));
-    let (user, fence_password) = (
+    let (name, fence_password) = (
         read("user")?.unwrap_or(ROOT.to_owned()),
         read("fence-password")?.or(dialer.fence_password.map(str::to_owned)),
     );
-    let login = read("password")?.map(|password| (user.trim().to_owned(), password));
+    let login = read("password")?.map(|password| (name.trim().to_owned(), password));
     let members: Vec<String> = addresses.iter().map(|it| it.trim_start_matches(HTTPS).to_owned()).collect();
     let with_fence_password =
         |user: &str| fence_password.clone().map(|password| Some((user.to_owned(), password)));
-    let user = fence_password.clone().map(|password| {
-        earlier.filter(|it| it.fence_password() == password).unwrap_or_else(|| CellUser::derive(id, password))
-    });
     let (own, given) = (user.as_ref().map(CellUser::login), Some(login.clone()));
     let upstream = |logins: &[&Option<Login>]| {
         Upstream::new(
@@ -157,7 +157,7 @@ fn connections(
     };
     Ok(Connections {
         outside: upstream(&[&given]),
-        // In etcd 3.4, root keeps that password when an operator lifts the fence, which the cell must notice.
+        // A restored cell has no user, and `unfence` removes it. In etcd 3.4, root keeps the password of the fence then.
         inside: upstream(&[&own, &with_fence_password(fence::NAME), &given, &with_fence_password(ROOT)]),
         // Older versions of etcd renew a lease for anybody.
         renewing: upstream(&[&own, &given]).signing_in_on_demand(),
@@ -166,6 +166,7 @@ fn connections(
         addresses,
         login,
         user,
+        fence_password,
     })
 }
 

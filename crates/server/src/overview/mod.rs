@@ -65,6 +65,14 @@ impl Overview {
         CellStatus::of(&Round::ask(&self.front, INTERVAL).await)
     }
 
+    /// Asks the members now, and returns the first that has a warning with this topic, and its text.
+    pub(crate) async fn warning_about(&self, topic: &str) -> Option<(u64, String)> {
+        Round::ask(&self.front, INTERVAL).await.statuses().find_map(|status| {
+            let warning = status.warnings.iter().find(|it| it.about == topic)?;
+            Some((status.replica, warning.text.clone()))
+        })
+    }
+
     /// How long the time of the cell has stood still, to within [`INTERVAL`]. Only log entries advance it, so durations
     /// that are shown to people need this in addition.
     pub(crate) fn idle_ms(&self) -> u64 {

@@ -1,8 +1,9 @@
-//! A replica connects to etcd before its clients need that.
+//! Every replica is ready to use etcd before its clients need that.
 
 use std::io::{Read, Write};
 
 use super::*;
+use crate::support::{run, until_success};
 
 fn sign_ins(etcd: &ProcessCell) -> Vec<String> {
     let (mut stream, mut text) =
@@ -56,6 +57,54 @@ fn a_restarted_replica_signs_in_before_its_first_client_and_reports_a_wrong_pass
     let before = sign_ins(&etcd);
     assert_eq!(use_lease_as_root(&cell), Ok(600));
     assert!(!before.is_empty() && sign_ins(&etcd) == before, "{before:?}");
+}
+
+/// Guarantee V-6.
+#[test]
+fn a_replica_passes_the_fence_without_its_file() {
+    let (etcd, mut cell) = following();
+    grant(&cell, 7, 600);
+    cell.json(&["etcd", "switch", "--force"]);
+    cell.replicas.remove(0).kill();
+    std::fs::remove_file(cell.folder.path().join("credentials/_etcd/fence-password")).unwrap();
+    start_again(&mut cell);
+    look_until(|| put(&cell, "after the restart", 7), Result::is_ok).unwrap();
+    cell.json(&["etcd", "switch", "--back"]);
+    assert_eq!([&cell, &etcd].map(|side| keep_alive(side, 7)), [Ok(600), Ok(600)]);
+}
+
+/// Guarantee V-6.
+#[test]
+fn no_switch_begins_while_a_running_replica_is_not_ready() {
+    let (etcd, mut cell) = (ProcessCell::start(1), ProcessCell::start_some(3, 0));
+    let folder = cell.folder.path().to_owned();
+    let file = |replica: usize, name: &str| folder.join(format!("credentials-{replica}/_etcd/{name}"));
+    for replica in 1..=3 {
+        std::fs::create_dir_all(file(replica, "")).unwrap();
+        std::fs::write(file(replica, "fence-password"), "secret").unwrap();
+        let mut server = cell.layout.server(replica, &folder.join(format!("replica-{replica}")));
+        server.arg("--mirror-credentials").arg(folder.join(format!("credentials-{replica}")));
+        cell.replicas.push(Replica::spawn(&mut server));
+    }
+    cell.wait_until_well();
+    [&etcd, &cell].into_iter().for_each(await_keyspace);
+    cell.json(&["etcd", "follow", "--from", &etcd.layout.addresses()]);
+    let is_refused = |flag, why| {
+        assert!(look_until(|| stdout(&cell.run(&["status"])), |it| it.contains(why)).contains(why));
+        let at_first = ["etcd", "switch", flag, "--addresses", &cell.layout.replicas[0].0];
+        assert_fails(&run(&at_first), 1, &["is not ready", why]);
+    };
+
+    std::fs::write(file(3, "fence-password"), "other").unwrap();
+    is_refused("--force", "_etcd/fence-password differs");
+    std::fs::write(file(3, "fence-password"), "secret").unwrap();
+    until_success(|| cell.run(&["etcd", "switch", "--force"]));
+
+    let follower = if cell.wait_for_leader() == 3 { 2 } else { 3 };
+    std::fs::write(file(follower, "password"), "").unwrap();
+    is_refused("--back", "_etcd/password: it is empty");
+    cell.replicas.remove(follower - 1).kill();
+    cell.json(&["etcd", "switch", "--back"]);
 }
 
 #[test]

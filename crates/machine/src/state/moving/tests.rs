@@ -42,6 +42,7 @@ fn begin(state: &mut State) -> bool {
             addresses: vec!["e:1".into(), "b:1".into()],
             advertised: vec!["a:1".into(), "b:1".into()],
             cluster: 1,
+            secret: Some(5),
         },
     )
 }

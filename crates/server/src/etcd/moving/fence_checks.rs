@@ -9,7 +9,6 @@ use tokio::time::sleep;
 use super::leases::LEASE_PAUSE;
 use super::record::explained;
 use crate::etcd::service::Etcd;
-use crate::etcd::writer::CALL_LIMIT;
 
 pub(super) const LOST_FENCE: &str = "it has lost its fence";
 
@@ -28,7 +27,6 @@ impl Etcd {
     }
 
     pub(super) async fn return_from_restart(&self, link: &Link) -> Result<(), Status> {
-        self.linked.reread(CALL_LIMIT);
         let (phase, why) = match self.check_fence().await? {
             Standing::Closed(_) | Standing::Blocked if link.why.is_empty() => (Phase::Leading, ""),
             Standing::Closed(_) | Standing::Blocked => (Phase::Alone, &*link.why),
@@ -42,7 +40,6 @@ impl Etcd {
     /// The fence matters without a standby too. No switch back can follow, so etcd may be blocked for good.
     pub(super) async fn watch_fence(&self, turn: u64) -> Result<(), Status> {
         loop {
-            self.linked.reread(CALL_LIMIT);
             match self.check_fence().await {
                 Ok(Standing::Abandoned | Standing::Foreign) => {
                     return self.enter(turn, Phase::Unfenced, "").await;

@@ -67,7 +67,7 @@ impl Etcd {
         if passage.is_held(link) {
             return Err(Failed::NotDone(held));
         }
-        let etcd = self.linked.to(link.id, &link.addresses).await.map_err(Failed::NotDone)?;
+        let etcd = self.linked.to(link).await.map_err(Failed::NotDone)?;
         let client = tokio::select! {
             biased;
             client = timeout_at(passage.deadline, etcd.outside.client()) => client.unwrap_or(Err(Status::TIMED_OUT)),

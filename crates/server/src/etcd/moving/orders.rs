@@ -2,7 +2,6 @@
 
 use std::ops::RangeInclusive;
 
-use bramah_cell::internal::until_state;
 use bramah_etcd::Status;
 use bramah_etcd::methods::{ALARM, MEMBER_LIST, USER_LIST};
 use bramah_etcd::moving::{CellUser, Order, advertised, direct_clients, fence};
@@ -11,7 +10,7 @@ use bramah_machine::State;
 use bramah_machine::internal::LAPSE_VERSION;
 use bramah_machine::internal::moving::{Link, MoveStep, Phase};
 use bramah_machine::keyspace::ROOT;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::finish::wrong_state;
 use super::members::check_addresses;
@@ -21,6 +20,7 @@ use crate::etcd::linked::Connections;
 use crate::etcd::service::{Etcd, Handler};
 use crate::etcd::writer::CALL_LIMIT;
 use crate::front::LOOK_EVERY;
+use crate::warnings::move_status;
 
 /// The copy or the standby must get this close before a switch, because calls wait for the rest.
 /// The copy takes many revisions at once, and the standby one.
@@ -75,9 +75,8 @@ async fn may_accept_certificates(etcd: &Connections) -> Result<bool, Status> {
 impl Etcd {
     async fn begin_move(&self, addresses: Vec<String>) -> Result<(), Status> {
         check_addresses(&addresses)?;
-        self.linked.forget();
-        let id = rand::random();
-        let etcd = self.linked.to(id, &addresses).await?;
+        let (id, secret) = (rand::random(), Some(rand::random()));
+        let etcd = self.linked.fresh(id, addresses.clone(), secret).await?;
         let unusable = |status: Status| match status.code {
             bramah_etcd::Code::Unimplemented => {
                 refusal("the source has no Auth, which the fence needs; use `bramah etcd import`")
@@ -108,7 +107,7 @@ impl Etcd {
         } else if has(ROOT) && etcd.root_password().is_none() && etcd.outside.is_oldest_version().await? {
             "etcd 3.4 can get the password of root back only in plain text; let the replicas sign in as root"
         } else {
-            return self.take_step(id, MoveStep::Begin { addresses, advertised, cluster }).await;
+            return self.take_step(id, MoveStep::Begin { addresses, advertised, cluster, secret }).await;
         };
         Err(refusal(obstacle))
     }
@@ -133,8 +132,8 @@ impl Etcd {
         // A new member may have direct clients.
         self.update_members().await?;
         self.barrier().await?;
-        let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
-        etcd.cell_user()?;
+        let (etcd, auth) = (self.reread_connections().await?, self.linked_keyspace()?.1.auth().clone());
+        etcd.for_fence()?;
         let changed = fence::compare_auth(&etcd.outside, &auth, link.auth_revision).await?;
         if changed == fence::Changed::UsersOrRoles {
             return Err(refusal(
@@ -180,25 +179,38 @@ impl Etcd {
         }
     }
 
-    /// Refuses a switch unless both sides are equal, and close together.
+    /// Refuses a switch unless both sides are well, equal, and close together.
     async fn check_both_sides(&self) -> Result<(), Status> {
-        // The report of an election in etcd outlasts it.
-        let is_calm = |state: &State| state.etcd_link().is_none_or(|link| link.trouble.is_empty());
-        let _ = timeout(CALL_LIMIT, until_state(&self.front.cell, is_calm)).await;
-        let link = self.link().ok_or(OVERTAKEN)?;
-        if let Some(problem) = [&link.difference, &link.trouble].into_iter().find(|it| !it.is_empty()) {
-            return Err(refusal(problem));
+        // The report of an election in etcd, or of a file that was corrected, outlasts its cause.
+        let deadline = Instant::now() + CALL_LIMIT;
+        while let Some(trouble) = self.trouble().await? {
+            if Instant::now() >= deadline {
+                return Err(refusal(trouble));
+            }
+            sleep(LOOK_EVERY).await;
         }
         let etcd = self.connections().await?;
         self.compare(&etcd).await?;
         let close = async {
             while !LAG.contains(&(self.revision_of_etcd(&etcd).await? - self.revision())) {
-                tokio::time::sleep(LOOK_EVERY).await;
+                sleep(LOOK_EVERY).await;
             }
             Ok(())
         };
         timeout(CALL_LIMIT, close)
             .await
             .unwrap_or_else(|_| Err(refusal("the other side is too far behind; try again with fewer writes")))
+    }
+
+    /// What the leader or any running replica reports. One that cannot use etcd would cost its clients their leases.
+    async fn trouble(&self) -> Result<Option<String>, Status> {
+        let warning = self.overview.warning_about(move_status::TOPIC).await;
+        let link = self.link().ok_or(OVERTAKEN)?;
+        if !link.difference.is_empty() {
+            return Err(refusal(&link.difference));
+        }
+        let of_replica =
+            |(replica, text)| format!("replica {replica} is not ready, so correct or stop it: {text}");
+        Ok(Some(link.trouble.clone()).filter(|it| !it.is_empty()).or(warning.map(of_replica)))
     }
 }

@@ -8,7 +8,7 @@ use bramah_machine::internal::moving::{Link, Phase};
 use bramah_machine::keyspace::Error;
 use tokio::time::{Instant, timeout};
 
-use super::record::{PATIENCE, explained};
+use super::record::explained;
 use crate::etcd::service::Etcd;
 use crate::etcd::writer::CALL_LIMIT;
 use crate::front::LOOK_EVERY;
@@ -71,7 +71,6 @@ impl Etcd {
                 return Ok(());
             }
         }
-        self.linked.reread(PATIENCE);
         Err(match passage.is_repeated {
             true => Status::TIMED_OUT,
             false => Status::new(

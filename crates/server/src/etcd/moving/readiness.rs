@@ -1,16 +1,20 @@
-//! Keeps the connections of every replica to etcd open and signed in (guarantee V-6).
+//! Keeps the connections of every replica to etcd open and signed in, and reports a replica that is not ready (guarantee V-6).
 //!
 //! Connecting and signing in take up to ten round trips and a hash. A keep-alive that had to wait for them could lose its lease.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_cell::internal::until_state;
 use bramah_etcd::methods::LEASE_KEEP_ALIVE;
-use bramah_etcd::moving::is_denial;
+use bramah_etcd::moving::{Login, is_denial};
 use bramah_etcd::{Status, pb};
-use bramah_machine::internal::moving::Phase;
-use tokio::time::sleep;
+use bramah_machine::State;
+use bramah_machine::internal::moving::{Link, MoveStep, Phase};
+use tokio::time::{Instant, sleep};
 
-use super::record::{PATIENCE, explained};
+use super::record::{PATIENCE, explained, refusal};
+use crate::etcd::linked::Connections;
 use crate::etcd::service::Etcd;
 use crate::front::LOOK_EVERY;
 
@@ -20,50 +24,59 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// No lease has this id.
 const NO_LEASE: pb::LeaseId = pb::LeaseId { id: 0 };
 
+/// The last time that etcd refused this replica.
+struct Denial {
+    login: Login,
+    status: Status,
+    at: Instant,
+    pause: Duration,
+}
+
 impl Etcd {
     /// Runs for as long as it is polled.
     pub(super) async fn stay_connected(&self) {
         loop {
-            // Without a move, no entry should wake this task.
-            while self.link().is_none_or(|link| link.phase == Phase::Discarded) {
-                sleep(LOOK_EVERY).await;
-            }
-            let mut was_ready = None;
-            while let Some(link) = self.link().filter(|link| link.phase != Phase::Discarded) {
-                tokio::select! {
-                    biased;
-                    () = self.until_turn_ends(link.turn) => {}
-                    // During a switch, only calls that are needed may make etcd hash a password.
-                    () = self.check_regularly(link.phase, &mut was_ready),
-                        if matches!(link.phase, Phase::Following | Phase::Leading) => {}
-                }
+            let Some(link) = self.link().filter(|link| link.phase != Phase::Discarded) else {
+                self.linked.forget();
                 self.warn_of(None);
+                // Without a move, no entry should wake this task.
+                sleep(LOOK_EVERY).await;
+                continue;
+            };
+            let has_changed = |state: &State| {
+                state
+                    .etcd_link()
+                    .is_none_or(|now| (now.turn, now.fence_digest) != (link.turn, link.fence_digest))
+            };
+            tokio::select! {
+                biased;
+                () = until_state(&self.front.cell, has_changed) => {}
+                () = self.check_regularly(&link) => {}
             }
-            self.linked.forget();
         }
     }
 
-    /// Never returns.
-    async fn check_regularly(&self, phase: Phase, was_ready: &mut Option<bool>) {
-        let mut pause = PATIENCE;
+    /// Also reads the files again, so that correcting them needs no restart. Never returns.
+    async fn check_regularly(&self, link: &Link) {
+        let (mut denial, mut was_ready) = (None, None);
         loop {
-            let result = self.use_connections(phase).await;
-            let trouble = result.as_ref().err().map(|why| format!("it cannot use etcd: {}", explained(why)));
-            match &trouble {
-                _ if *was_ready == Some(result.is_ok()) => {}
-                None => tracing::info!("this replica is connected to etcd"),
-                Some(trouble) => tracing::warn!("this replica is not ready for the move, because {trouble}"),
+            let etcd = self.reread_connections().await;
+            match link.phase {
+                Phase::Following | Phase::Leading => {
+                    let trouble = self.check(link, etcd, &mut denial).await.err();
+                    match &trouble {
+                        _ if was_ready == Some(trouble.is_none()) => {}
+                        None => tracing::info!("this replica is connected to etcd"),
+                        Some(why) => tracing::warn!("this replica is not ready for the move, because {why}"),
+                    }
+                    was_ready = Some(trouble.is_none());
+                    self.warn_of(trouble);
+                }
+                // During a switch, only calls that are needed may make etcd hash a password.
+                Phase::Preparing | Phase::Switching | Phase::Draining | Phase::Opening => {}
+                _ => self.warn_of(None),
             }
-            *was_ready = Some(result.is_ok());
-            self.warn_of(trouble);
-            pause = match &result {
-                Err(status) if is_denial(status) => LONGEST_PAUSE.min(2 * pause),
-                _ => PATIENCE,
-            };
-            sleep(pause).await;
-            if result.is_err() {
-                self.linked.reread(PATIENCE);
-            }
+            sleep(PATIENCE).await;
         }
     }
 
@@ -71,23 +84,64 @@ impl Etcd {
         *self.front.sources.warnings.etcd_trouble.lock() = trouble;
     }
 
-    /// Makes the calls that clients would make, so that these meet any broken connection or ended token first.
-    async fn use_connections(&self, phase: Phase) -> Result<(), Status> {
-        let etcd = self.connections().await?;
-        let renewing = async {
-            etcd.renewing.call(LEASE_KEEP_ALIVE, &NO_LEASE).await?;
-            etcd.renewing.replace_stale_token().await
-        };
-        let outside = async {
-            // Otherwise the fence keeps it out.
-            if phase.is_at_etcd() {
-                etcd.outside.header().await?;
-                etcd.outside.replace_stale_token().await?;
-            }
-            Ok(())
-        };
-        let (renewing, outside) = tokio::join!(biased; renewing, outside);
-        // Without that user, this replica could not pass keep-alives on during a switch.
-        outside.and(renewing).and_then(|()| etcd.cell_user().map(drop))
+    async fn check(
+        &self,
+        link: &Link,
+        etcd: Result<Arc<Connections>, Status>,
+        denial: &mut Option<Denial>,
+    ) -> Result<(), String> {
+        let etcd = etcd.map_err(|why| why.to_string())?;
+        let used = use_unless_denied(&etcd, link.phase, denial).await;
+        used.map_err(|why| format!("it cannot use etcd: {}", explained(&why)))?;
+        self.compare_fence_password(link, &etcd).await.map_err(|why| why.to_string())
     }
+
+    /// Any replica may lead the next switch, and the operator could not open a fence with an unexpected password.
+    async fn compare_fence_password(&self, link: &Link, etcd: &Connections) -> Result<(), Status> {
+        if link.phase != Phase::Following {
+            return Ok(());
+        }
+        let digest = etcd.for_fence().map(|(user, password)| user.digest(password))?;
+        if link.fence_digest != Some(digest) && self.front.cell.leadership().borrow().here {
+            return self.take_step(link.turn, MoveStep::SetFenceDigest(digest)).await;
+        }
+        match link.fence_digest.is_none_or(|it| it == digest) {
+            true => Ok(()),
+            false => Err(refusal("its file _etcd/fence-password differs from that of the leader")),
+        }
+    }
+}
+
+async fn use_unless_denied(
+    etcd: &Connections,
+    phase: Phase,
+    last: &mut Option<Denial>,
+) -> Result<(), Status> {
+    last.take_if(|it| it.login != etcd.login);
+    if let Some(last) = last.as_ref().filter(|it| it.at.elapsed() < it.pause) {
+        return Err(last.status.clone());
+    }
+    let result = use_connections(etcd, phase).await;
+    let pause = last.as_ref().map_or(PATIENCE, |it| LONGEST_PAUSE.min(2 * it.pause));
+    let denied = result.clone().err().filter(is_denial);
+    *last = denied.map(|status| Denial { login: etcd.login.clone(), status, at: Instant::now(), pause });
+    result
+}
+
+/// Makes the calls that clients would make, so that these meet any broken connection or ended token first.
+async fn use_connections(etcd: &Connections, phase: Phase) -> Result<(), Status> {
+    let renewing = async {
+        etcd.renewing.call(LEASE_KEEP_ALIVE, &NO_LEASE).await?;
+        etcd.renewing.replace_stale_token().await
+    };
+    let outside = async {
+        // Otherwise the fence keeps it out.
+        if phase.is_at_etcd() {
+            etcd.outside.header().await?;
+            etcd.outside.replace_stale_token().await?;
+        }
+        Ok(())
+    };
+    let (renewing, outside) = tokio::join!(biased; renewing, outside);
+    outside.and(renewing)
 }

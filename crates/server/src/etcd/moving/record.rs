@@ -50,7 +50,6 @@ impl Etcd {
         loop {
             match duty(Arc::clone(&worked)).await.filter(|_| worked.lock().elapsed() >= PATIENCE) {
                 Some(status) => {
-                    self.linked.reread(PATIENCE);
                     let _ = self.report(None, format!("{trouble}: {}", explained(&status))).await;
                 }
                 None => backoff.reset(),
@@ -72,16 +71,12 @@ impl Etcd {
     }
 
     pub(super) async fn connections(&self) -> Result<Arc<Connections>, Status> {
-        let link = self.link().ok_or(OVERTAKEN)?;
-        self.linked.to(link.id, &link.addresses).await
+        self.linked.to(&*self.link().ok_or(OVERTAKEN)?).await
     }
 
-    /// The same, with the password of the fence, which an operator may have added since the files were read.
-    pub(super) async fn fencing_connections(&self) -> Result<Arc<Connections>, Status> {
-        if self.connections().await?.cell_user().is_err() {
-            self.linked.reread(Duration::ZERO);
-        }
-        self.connections().await
+    /// The same, with the files as they are now. An operator may just have corrected them.
+    pub(super) async fn reread_connections(&self) -> Result<Arc<Connections>, Status> {
+        self.linked.reread(&*self.link().ok_or(OVERTAKEN)?).await
     }
 
     pub(super) fn reliance(&self) -> Reliance {

@@ -144,7 +144,8 @@ impl Etcd {
     /// Does all that calls need not wait for.
     async fn prepare(&self, link: &Link) -> Result<(), Status> {
         let turn = link.turn;
-        let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
+        let (etcd, auth) = (self.reread_connections().await?, self.linked_keyspace()?.1.auth().clone());
+        let (user, password) = etcd.for_fence()?;
         if !standing(&etcd.inside, etcd.id).await?.is_own() {
             return self.enter(turn, Phase::Opening, TAKEN).await;
         }
@@ -163,7 +164,7 @@ impl Etcd {
         let reliance = self.first_reliance().await?;
         // Last, because a change of Auth makes etcd put off the revocation of an expired lease.
         self.confirm_turn(turn).await?;
-        fence::prepare(&etcd.inside, &auth, etcd.cell_user()?, &reliance).await?;
+        fence::prepare(&etcd.inside, &auth, user, password, &reliance).await?;
         self.take_step(turn, MoveStep::SetLockTtl(reliance.lock_ttl as i64)).await?;
         // These changes have invalidated JWTs. Calls that wait for new ones should not wait for the switch as well.
         let _ = etcd.outside.header().await;
@@ -172,8 +173,7 @@ impl Etcd {
 
     /// etcd 3.4 gets the password of `root` back from the replica's file, which no sign-in has checked while Auth is disabled.
     pub(super) async fn check_root_password(&self) -> Result<(), Status> {
-        self.linked.reread(Duration::ZERO);
-        let (etcd, (link, keyspace)) = (self.connections().await?, self.linked_keyspace()?);
+        let (etcd, (link, keyspace)) = (self.reread_connections().await?, self.linked_keyspace()?);
         let hash = keyspace.auth().user(ROOT).ok().and_then(|root| root.password.clone());
         let given = etcd.root_password().filter(|_| link.bcrypt_cost.is_some()).map(str::to_owned);
         let Some((given, hash)) = given.zip(hash) else { return Ok(()) };
@@ -185,7 +185,8 @@ impl Etcd {
     }
 
     async fn take_over(&self, turn: u64) -> Result<(), Status> {
-        let (etcd, auth) = (self.fencing_connections().await?, self.linked_keyspace()?.1.auth().clone());
+        let (etcd, auth) = (self.connections().await?, self.linked_keyspace()?.1.auth().clone());
+        let (user, password) = etcd.for_fence()?;
         // The cell may have been down since it prepared the fence.
         if !is_prepared(&etcd.inside, etcd.id).await? {
             return self.enter(turn, Phase::Opening, TAKEN).await;
@@ -193,7 +194,7 @@ impl Etcd {
         self.confirm_turn(turn).await?;
         let is_open = planted::is(Bug::SwitchUnfenced);
         if !is_open {
-            fence::close(&etcd.inside, &auth, etcd.cell_user()?).await?;
+            fence::close(&etcd.inside, &auth, user, password).await?;
         }
         let (standing, revision) =
             tokio::try_join!(biased; standing(&etcd.inside, etcd.id), self.revision_of_etcd(&etcd))?;
