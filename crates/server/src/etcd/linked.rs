@@ -9,6 +9,7 @@ use bramah_etcd::{Code, Status};
 use bramah_machine::internal::moving::Link;
 use bramah_machine::keyspace::ROOT;
 use bramah_machine::text_lines;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
@@ -29,6 +30,8 @@ pub(super) struct Linked {
     pub(super) is_stale: watch::Sender<bool>,
     /// One read at a time is compared with the copy.
     pub(super) sampling: Arc<Semaphore>,
+    /// The last password and hash that were compared, and whether they match.
+    pub(super) verified: Mutex<Option<((String, Bytes), bool)>>,
 }
 
 pub(super) struct Connections {
@@ -74,7 +77,8 @@ impl Connections {
 impl Linked {
     pub(super) fn new(dialer: Dialer) -> Linked {
         let (is_stale, sampling) = (watch::Sender::new(false), Arc::new(Semaphore::new(1)));
-        Linked { dialer, known: Mutex::default(), reading: tokio::sync::Mutex::default(), is_stale, sampling }
+        let (known, reading, verified) = Default::default();
+        Linked { dialer, known, reading, is_stale, sampling, verified }
     }
 
     pub(super) async fn to(&self, link: &Link) -> Result<Arc<Connections>, Status> {

@@ -37,6 +37,35 @@ fn a_wrong_password_of_root_is_refused_although_auth_is_disabled() {
     assert_fails(&cell.run(&["etcd", "switch", "--back", "--bcrypt-cost", "10"]), 1, &["_etcd/password"]);
 }
 
+#[test]
+fn a_leader_with_a_wrong_password_of_root_does_not_lift_the_fence() {
+    let role = || pb::Name { name: "r".into() };
+    let (etcd, cell) = following_after(|etcd| {
+        let root = pb::UserAddRequest { name: "root".into(), password: "right".into(), ..Default::default() };
+        call(etcd, methods::USER_ADD, root.clone()).unwrap();
+        call(etcd, methods::USER_ADD, pb::UserAddRequest { name: "u".into(), ..root }).unwrap();
+        call(etcd, methods::ROLE_ADD, role()).unwrap();
+        call(etcd, methods::USER_GRANT_ROLE, pb::GrantRoleRequest { user: "u".into(), role: "r".into() })
+            .unwrap();
+    });
+    let write =
+        |password| std::fs::write(cell.folder.path().join("credentials/_etcd/password"), password).unwrap();
+    write("right");
+    cell.json(&["etcd", "switch", "--force", "--bcrypt-cost", "10"]);
+    // The leader repeats the lifting until the user can get this role back.
+    call_inside(&etcd, methods::ROLE_DELETE, pb::RoleName { role: "r".into() }).unwrap();
+    let order = ["etcd", "switch", "--back", "--bcrypt-cost", "10", "--addresses", &cell.layout.addresses()];
+    let _command = Replica::spawn(&mut bramah(&order));
+    cell.replicas[0].wait_for_log("Opening");
+
+    write("wrong");
+    let is_reported = |it: &Value| it["problem"].as_str().is_some_and(|it| it.contains("_etcd/password"));
+    assert!(is_reported(&look_until(|| move_of(&cell), is_reported)));
+    call_inside(&etcd, methods::ROLE_ADD, role()).unwrap();
+    write("right");
+    assert_eq!(look_until(|| move_of(&cell), |it| it["state"] == "following")["state"], "following");
+}
+
 /// Guarantee V-6.
 #[test]
 fn a_short_lease_is_not_granted_between_the_check_and_the_hashes() {

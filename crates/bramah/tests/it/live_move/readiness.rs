@@ -57,6 +57,14 @@ fn a_restarted_replica_signs_in_before_its_first_client_and_reports_a_wrong_pass
     let before = sign_ins(&etcd);
     assert_eq!(use_lease_as_root(&cell), Ok(600));
     assert!(!before.is_empty() && sign_ins(&etcd) == before, "{before:?}");
+
+    // The fence keeps that password out now, whether it is right or not.
+    cell.json(&["etcd", "switch", "--force", "--user", "root", "--password-file", file.to_str().unwrap()]);
+    let shows = |text| look_until(|| stdout(&cell.run(&["status"])).contains(text), |does| *does);
+    std::fs::write(&file, "wrong").unwrap();
+    assert!(shows("_etcd/password is not the password that root had"));
+    std::fs::remove_file(&file).unwrap();
+    assert!(shows("_etcd/password is missing"));
 }
 
 /// Guarantee V-6.

@@ -5,6 +5,7 @@
 
 mod messages;
 mod record;
+mod credentials;
 mod readiness;
 mod members;
 mod leases;

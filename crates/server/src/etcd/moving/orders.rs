@@ -12,6 +12,7 @@ use bramah_machine::internal::moving::{Link, MoveStep, Phase};
 use bramah_machine::keyspace::ROOT;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::credentials::{is_agreed, require_root};
 use super::finish::wrong_state;
 use super::members::check_addresses;
 use super::record::{OVERTAKEN, refusal};
@@ -104,9 +105,10 @@ impl Etcd {
             "another cell has switched from this etcd; run `bramah etcd finish --discard` there, or `bramah etcd unfence` if it is gone"
         } else if !etcd.outside.call(ALARM, &pb::AlarmRequest::default()).await?.alarms.is_empty() {
             "etcd has an alarm; see `etcdctl alarm list`"
-        } else if has(ROOT) && etcd.root_password().is_none() && etcd.outside.is_oldest_version().await? {
-            "etcd 3.4 can get the password of root back only in plain text; let the replicas sign in as root"
         } else {
+            if has(ROOT) {
+                require_root(&etcd).await?;
+            }
             return self.take_step(id, MoveStep::Begin { addresses, advertised, cluster, secret }).await;
         };
         Err(refusal(obstacle))
@@ -170,7 +172,7 @@ impl Etcd {
             Phase::Preparing | Phase::Switching => self.enter(link.turn, Phase::Opening, "").await,
             Phase::Leading => {
                 self.note_pauses(link, bcrypt_cost).await?;
-                self.check_root_password().await?;
+                self.check_login(&*self.reread_connections().await?).await?;
                 self.check_both_sides().await?;
                 self.check_leases().await?;
                 self.enter(link.turn, Phase::Draining, "").await
@@ -209,8 +211,13 @@ impl Etcd {
         if !link.difference.is_empty() {
             return Err(refusal(&link.difference));
         }
-        let of_replica =
-            |(replica, text)| format!("replica {replica} is not ready, so correct or stop it: {text}");
-        Ok(Some(link.trouble.clone()).filter(|it| !it.is_empty()).or(warning.map(of_replica)))
+        Ok(Some(match warning {
+            _ if !link.trouble.is_empty() => link.trouble.clone(),
+            Some((replica, text)) => format!("replica {replica} is not ready, so correct or stop it: {text}"),
+            None if link.phase == Phase::Following && !is_agreed(&link, &*self.connections().await?)? => {
+                "the leader has not read _etcd/fence-password yet".to_owned()
+            }
+            None => return Ok(None),
+        }))
     }
 }

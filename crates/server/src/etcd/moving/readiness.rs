@@ -10,10 +10,10 @@ use bramah_etcd::methods::LEASE_KEEP_ALIVE;
 use bramah_etcd::moving::{Login, is_denial};
 use bramah_etcd::{Status, pb};
 use bramah_machine::State;
-use bramah_machine::internal::moving::{Link, MoveStep, Phase};
+use bramah_machine::internal::moving::{Link, Phase};
 use tokio::time::{Instant, sleep};
 
-use super::record::{PATIENCE, explained, refusal};
+use super::record::{PATIENCE, explained};
 use crate::etcd::linked::Connections;
 use crate::etcd::service::Etcd;
 use crate::front::LOOK_EVERY;
@@ -91,24 +91,15 @@ impl Etcd {
         denial: &mut Option<Denial>,
     ) -> Result<(), String> {
         let etcd = etcd.map_err(|why| why.to_string())?;
-        let used = use_unless_denied(&etcd, link.phase, denial).await;
+        let of_fence = async {
+            match link.phase {
+                Phase::Following => self.compare_fence_password(link, &etcd).await,
+                _ => Ok(()),
+            }
+        };
+        let (of_fence, used, of_login) = tokio::join!(biased; of_fence, use_unless_denied(&etcd, link.phase, denial), self.check_login(&etcd));
         used.map_err(|why| format!("it cannot use etcd: {}", explained(&why)))?;
-        self.compare_fence_password(link, &etcd).await.map_err(|why| why.to_string())
-    }
-
-    /// Any replica may lead the next switch, and the operator could not open a fence with an unexpected password.
-    async fn compare_fence_password(&self, link: &Link, etcd: &Connections) -> Result<(), Status> {
-        if link.phase != Phase::Following {
-            return Ok(());
-        }
-        let digest = etcd.for_fence().map(|(user, password)| user.digest(password))?;
-        if link.fence_digest != Some(digest) && self.front.cell.leadership().borrow().here {
-            return self.take_step(link.turn, MoveStep::SetFenceDigest(digest)).await;
-        }
-        match link.fence_digest.is_none_or(|it| it == digest) {
-            true => Ok(()),
-            false => Err(refusal("its file _etcd/fence-password differs from that of the leader")),
-        }
+        of_fence.and(of_login).map_err(|why| why.to_string())
     }
 }
 

@@ -9,13 +9,11 @@ use bramah_etcd::Status;
 use bramah_etcd::moving::{Standing, fence, is_prepared, standing};
 use bramah_machine::State;
 use bramah_machine::internal::moving::{Link, MoveStep, Phase};
-use bramah_machine::keyspace::ROOT;
 use bramah_machine::planted::{self, Bug};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::record::{PATIENCE, explained, refusal};
-use super::{leases, pauses};
-use crate::etcd::passwords;
+use super::{credentials, leases, pauses};
 use crate::etcd::service::Etcd;
 use crate::etcd::writer::CALL_LIMIT;
 use crate::front::LOOK_EVERY;
@@ -26,7 +24,7 @@ const SWITCH_LIMIT: Duration = Duration::from_secs(4);
 const UNFENCED: &str =
     "no fence keeps out a certificate for the name root; give the replicas another one, and a password";
 
-const OTHER_PASSWORD: &str = "_etcd/password is not the password that root had at `follow`, and etcd 3.4 would get it in a switch back; correct the file on all replicas, or discard the copy if you have changed the password";
+const CHANGED: &str = "_etcd/fence-password has changed since the replicas compared it; try again";
 
 const STANDBY_BEHIND: &str = "etcd did not get the last writes in time; try again with fewer writes";
 
@@ -149,7 +147,10 @@ impl Etcd {
         if !standing(&etcd.inside, etcd.id).await?.is_own() {
             return self.enter(turn, Phase::Opening, TAKEN).await;
         }
-        if let Err(status) = self.check_root_password().await {
+        if !credentials::is_agreed(link, &etcd)? {
+            return self.enter(turn, Phase::Opening, CHANGED).await;
+        }
+        if let Err(status) = self.check_login(&etcd).await {
             return self.enter(turn, Phase::Opening, status).await;
         }
         // None may be about to expire. An id may also have been granted again, with another time to live.
@@ -169,19 +170,6 @@ impl Etcd {
         // These changes have invalidated JWTs. Calls that wait for new ones should not wait for the switch as well.
         let _ = etcd.outside.header().await;
         self.enter(turn, Phase::Switching, "").await
-    }
-
-    /// etcd 3.4 gets the password of `root` back from the replica's file, which no sign-in has checked while Auth is disabled.
-    pub(super) async fn check_root_password(&self) -> Result<(), Status> {
-        let (etcd, (link, keyspace)) = (self.reread_connections().await?, self.linked_keyspace()?);
-        let hash = keyspace.auth().user(ROOT).ok().and_then(|root| root.password.clone());
-        let given = etcd.root_password().filter(|_| link.bcrypt_cost.is_some()).map(str::to_owned);
-        let Some((given, hash)) = given.zip(hash) else { return Ok(()) };
-        let verify = move |_: &_| passwords::matches(&given, &hash);
-        if self.hashing.run(&self.front.cell, Instant::now() + CALL_LIMIT, verify).await? {
-            return Ok(());
-        }
-        Err(refusal(OTHER_PASSWORD))
     }
 
     async fn take_over(&self, turn: u64) -> Result<(), Status> {
@@ -216,6 +204,13 @@ impl Etcd {
         let etcd = self.connections().await?;
         let (inside, standing) = (&etcd.inside, standing(&etcd.inside, link.id).await?);
         if !matches!(standing, Standing::Foreign) {
+            // The leader may have changed since the switch back was checked, and etcd 3.4 would keep a wrong password.
+            if link.bcrypt_cost.is_some()
+                && let Err(status) = self.check_login(&etcd).await
+                && fence::reliance(inside).await?.is_some()
+            {
+                return Err(status);
+            }
             fence::lift(inside, etcd.root_password(), || self.confirm_turn(link.turn)).await?;
         }
         // Otherwise users may have changed, so the next switch must refuse.
