@@ -275,6 +275,11 @@ fn move_there_and_back(setting: &Setting, pair: &mut Pair<'_>, name: &str, tally
             root.run("put root 1")?;
             within(60, || contains(&refusal(pair.order("switch"))?, "--no-root-certificate"))
         })?;
+        tally.step("replicas notice a missing certificate although their connections are open", || {
+            pair.without_certificate(|| {
+                within(60, || contains(&pair.status()?["not_ready"].to_string(), "cannot use etcd"))
+            })
+        })?;
     }
     for order in [switch, "switch --back"] {
         tally.step("leaders are killed on both sides", || pair.kill_leaders())?;

@@ -166,6 +166,14 @@ impl<'a> Pair<'a> {
         Ok(Control::new(self.setting, self.cell.address(replica))?.with_flags(APPLICATION))
     }
 
+    /// Takes the client certificate from the replicas for a while.
+    pub(super) fn without_certificate(&self, meanwhile: impl FnOnce() -> Result<()>) -> Result<()> {
+        let own = self.setting.folder.join(CREDENTIALS).join("client.pem");
+        fs::rename(&own, own.with_extension("away"))?;
+        meanwhile()?;
+        Ok(fs::rename(own.with_extension("away"), own)?)
+    }
+
     /// Gives a follower its own credentials, with another password of the fence.
     pub(super) fn restart_follower_with_wrong_password(&mut self) -> Result<()> {
         let folder = self.setting.folder.join("cell/wrong/_etcd");

@@ -69,7 +69,7 @@ pub enum EtcdCommand {
         /// Empty the keyspace for another try, while etcd is in charge
         #[arg(long)]
         discard: bool,
-        /// Go on although etcd does not answer, or although this drops the newer data
+        /// Go on although etcd does not answer, or although this drops the newer data or the locks of clients
         #[arg(long)]
         force: bool,
         /// The etcd user to authenticate as.

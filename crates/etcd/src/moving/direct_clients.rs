@@ -1,4 +1,4 @@
-//! Finds clients that still talk to etcd directly, in its metrics.
+//! Finds clients that still talk to etcd directly, or to the cell, in the metrics.
 
 use std::time::Duration;
 
@@ -31,6 +31,15 @@ pub async fn direct_clients(etcd: &Upstream, has_tls: bool) -> Vec<String> {
     sample(etcd, &etcd.addresses, has_tls).await.map_or_else(|why| vec![why], |samples| findings(&samples))
 }
 
+/// How many streams of watches and keep-alives the clients of these replicas have open, as far as their metrics tell.
+pub async fn open_streams(transport: &dyn Transport, replicas: &[String], has_tls: bool) -> u64 {
+    let mut counts = Counts::default();
+    for replica in replicas {
+        let _ = counts.add_from(transport, replica, has_tls).await;
+    }
+    (counts.watch_streams + counts.keep_alive_streams) as u64
+}
+
 /// Whether a cell makes calls, as far as the members tell.
 pub async fn is_used_by_cell(etcd: &Upstream, has_tls: bool) -> bool {
     let members = etcd.addresses.chunks(1).map(|member| sample(etcd, member, has_tls));
@@ -43,9 +52,7 @@ async fn sample(etcd: &Upstream, addresses: &[String], has_tls: bool) -> Result<
     for _ in 0..SAMPLES {
         let mut counts = Counts::default();
         for address in addresses {
-            let text = timeout(FETCH_LIMIT, fetch(&*etcd.transport, address, has_tls)).await;
-            let text = text.unwrap_or(Err(Status::of(Code::Unavailable, "no answer")));
-            if let Err(why) = text.and_then(|text| counts.add(&String::from_utf8_lossy(&text))) {
+            if let Err(why) = counts.add_from(&*etcd.transport, address, has_tls).await {
                 return Err(format!("the metrics of {address} cannot be read ({why})"));
             }
         }
@@ -71,6 +78,16 @@ fn findings(samples: &[Counts]) -> Vec<String> {
 }
 
 impl Counts {
+    async fn add_from(
+        &mut self,
+        transport: &dyn Transport,
+        address: &str,
+        has_tls: bool,
+    ) -> Result<(), Status> {
+        let text = timeout(FETCH_LIMIT, fetch(transport, address, has_tls)).await;
+        self.add(&String::from_utf8_lossy(&text.unwrap_or(Err(Status::of(Code::Unavailable, "no answer")))?))
+    }
+
     fn add(&mut self, metrics: &str) -> Result<(), Status> {
         let (own, mut is_etcd) = (format!("client_api_version=\"{LABEL}\""), false);
         for (series, value) in metrics.lines().filter_map(|line| line.rsplit_once(' ')) {

@@ -262,6 +262,11 @@ impl Upstream {
         Ok(())
     }
 
+    /// Makes a new connection, and closes it. An open one shows neither a wrong certificate nor a new firewall.
+    pub async fn probe(&self) -> Result<(), Status> {
+        self.first_to_answer(0).await.map(drop)
+    }
+
     /// The time of the fastest of a few calls that a member answers alone.
     pub async fn round_trip(&self) -> Result<Duration, Status> {
         let mut fastest = Duration::MAX;

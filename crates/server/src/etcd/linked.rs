@@ -3,6 +3,7 @@
 use std::io::{ErrorKind, Read};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bramah_etcd::moving::{CellUser, Login, Upstream, fence};
 use bramah_etcd::{Code, Status};
@@ -28,6 +29,8 @@ pub(super) struct Linked {
     reading: tokio::sync::Mutex<()>,
     /// Whether watches would miss changes, because the copy does not follow etcd.
     pub(super) is_stale: watch::Sender<bool>,
+    /// Whether this replica cannot use etcd, although another can.
+    pub(super) is_cut_off: AtomicBool,
     /// One read at a time is compared with the copy.
     pub(super) sampling: Arc<Semaphore>,
     /// The last password and hash that were compared, and whether they match.
@@ -77,8 +80,8 @@ impl Connections {
 impl Linked {
     pub(super) fn new(dialer: Dialer) -> Linked {
         let (is_stale, sampling) = (watch::Sender::new(false), Arc::new(Semaphore::new(1)));
-        let (known, reading, verified) = Default::default();
-        Linked { dialer, known, reading, is_stale, sampling, verified }
+        let (known, reading, is_cut_off, verified) = Default::default();
+        Linked { dialer, known, reading, is_stale, is_cut_off, sampling, verified }
     }
 
     pub(super) async fn to(&self, link: &Link) -> Result<Arc<Connections>, Status> {

@@ -65,12 +65,13 @@ impl Overview {
         CellStatus::of(&Round::ask(&self.front, INTERVAL).await)
     }
 
-    /// Asks the members now, and returns the first that has a warning with this topic, and its text.
-    pub(crate) async fn warning_about(&self, topic: &str) -> Option<(u64, String)> {
-        Round::ask(&self.front, INTERVAL).await.statuses().find_map(|status| {
-            let warning = status.warnings.iter().find(|it| it.about == topic)?;
-            Some((status.replica, warning.text.clone()))
-        })
+    /// Asks the members now. Returns those that answer, each with its first warning of this topic.
+    pub(crate) async fn warnings_about(&self, topic: &str) -> Vec<(u64, Option<String>)> {
+        let round = Round::ask(&self.front, INTERVAL).await;
+        let of_each = round.statuses().map(|status| {
+            (status.replica, status.warnings.iter().find(|it| it.about == topic).map(|it| it.text.clone()))
+        });
+        of_each.collect()
     }
 
     /// How long the time of the cell has stood still, to within [`INTERVAL`]. Only log entries advance it, so durations

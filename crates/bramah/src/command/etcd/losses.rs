@@ -4,9 +4,11 @@
 use bramah_etcd::keyspace::Error;
 use bramah_etcd::methods::{RANGE, STATUS, TXN};
 use bramah_etcd::pb;
+use bramah_server::EtcdOptions;
 
 use super::connection::Connection;
 use super::source;
+use super::status::newest;
 use crate::cli::{ClientTls, EtcdAccess, EtcdUrl, Shared};
 use crate::command::connect::tls_settings;
 use crate::command::status::bytes;
@@ -28,14 +30,25 @@ pub(super) async fn of_limits(
 ) -> Result<Vec<String>, Failure> {
     let (etcd, cell) = (&source::connect(shared, args, url).await?, &Connection::to_cell(shared).await?);
     let mut losses = Vec::new();
-    if let Some((theirs, ours)) = more(quota(etcd).await, quota(cell).await) {
+    let own_quota = match quota(cell).await {
+        // A discarded keyspace refuses that call.
+        None => newest(shared).await.ok().and_then(|status| status.keyspace?.quota_bytes.try_into().ok()),
+        known => known,
+    };
+    if let Some((theirs, ours)) = more(quota(etcd).await, own_quota) {
         let (shown, ours) = (bytes(theirs as u64), bytes(ours as u64));
         losses.push(format!(
             "etcd may hold {shown}, and the cell {ours}: give the replicas more memory or, if / has a quota, run `bramah quota set / --bytes {theirs}`"
         ));
     }
-    if let Some((theirs, ours)) = more(txn_limit(etcd).await, txn_limit(cell).await) {
-        losses.push(format!("etcd accepts {theirs} operations in a transaction, and the cell {ours}: set `etcd.max_txn_ops` to {theirs}"));
+    match (txn_limit(etcd).await, txn_limit(cell).await) {
+        (Some(theirs), Some(ours)) if theirs > ours => losses.push(format!(
+            "etcd accepts {theirs} operations in a transaction, and the cell {ours}: set `etcd.max_txn_ops` to {theirs}"
+        )),
+        (Some(theirs), None) if theirs > EtcdOptions::default().max_txn_ops => losses.push(format!(
+            "etcd accepts {theirs} operations in a transaction, and the cell does not tell its limit now: check `etcd.max_txn_ops`"
+        )),
+        _ => {}
     }
     if let Some((theirs, ours)) = more(request_limit(etcd).await, request_limit(cell).await) {
         let setting = theirs.min(MAX_REQUEST_BYTES);

@@ -6,9 +6,9 @@ mod copy;
 mod source;
 mod paged;
 mod comparison;
+mod status;
 mod losses;
 mod import;
-mod status;
 mod moving;
 mod unfence;
 

@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use bramah_etcd::methods::{IMPORT, MEMBER_LIST};
-use bramah_etcd::moving::{Order, address_of};
+use bramah_etcd::moving::{Order, address_of, open_streams};
 use bramah_etcd::pb;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::connection::{Connection, is_denied};
+use super::connection::{Connection, is_denied, transport};
 use super::status::{move_json, newest};
 use super::{import, losses, source};
 use crate::cli::{EtcdAccess, EtcdUrl, EtcdUser, Shared};
-use crate::numbers::with_separators;
+use crate::command::connect::tls_settings;
+use crate::numbers::{with_noun, with_separators};
 use crate::output::{Exit, Failure, Printer};
 
 /// How much longer than other calls the checks before a switch may take. They hash the whole history.
@@ -90,7 +91,27 @@ async fn send(shared: &Shared, user: &EtcdUser, order: &Order) -> Result<(), Fai
     })
 }
 
+/// A discarded copy refuses its clients, which would cost them their locks although etcd is in charge.
+async fn check_no_clients(shared: &Shared) -> Result<(), Failure> {
+    let status = newest(shared).await?;
+    if status.etcd_move.is_none_or(|it| it.state != "following") {
+        return Ok(());
+    }
+    let replicas = Vec::from_iter(status.members.into_iter().map(|it| it.client_address));
+    match open_streams(&transport(&shared.tls)?, &replicas, tls_settings(&shared.tls).is_some()).await {
+        0 => Ok(()),
+        count => Err(Failure::refused(format!(
+            "clients still use the cell, with {} of watches or keep-alives, and would lose their locks",
+            with_noun(count, "stream")
+        ))
+        .with_next("point them at etcd, or give --force")),
+    }
+}
+
 pub(super) async fn order(shared: &Shared, user: &EtcdUser, order: Order) -> Result<(), Failure> {
+    if order == (Order::Finish { discard: true, force: false }) {
+        check_no_clients(shared).await?;
+    }
     send(shared, user, &order).await?;
     let printer = Printer { json: shared.is_json() };
     let (wanted, done) = match order {

@@ -1,5 +1,6 @@
 //! `bramah etcd status`: the figures of the keyspace.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bramah_client::ReplicaStatus;
@@ -14,7 +15,7 @@ use crate::output::{Failure, Printer};
 
 /// Shows the keyspace of the replica with the newest state. Like `bramah status`, this needs no leader.
 pub(super) async fn run(shared: &Shared) -> Result<(), Failure> {
-    let newest = newest(shared).await?;
+    let (newest, all) = statuses(shared).await?;
     let moving = newest.etcd_move.clone();
     let keyspace = ReplicaStatus::from(newest).keyspace.ok_or_else(|| {
         Failure::refused("the replicas run a binary that does not support the etcd keyspace")
@@ -49,6 +50,9 @@ pub(super) async fn run(shared: &Shared) -> Result<(), Failure> {
     if let Some(moving) = moving {
         rows.extend(move_rows(&moving));
         value["move"] = move_json(&moving);
+        let not_ready = not_ready(&all);
+        value["move"]["not_ready"] = json!(not_ready);
+        rows.extend(not_ready.into_iter().map(|text| ("not ready", text)));
     }
     let lines: Vec<_> = rows.iter().map(|(name, value)| format!("{name:<11}{value}")).collect();
     Printer { json: shared.is_json() }.answer(lines.join("\n"), value)
@@ -56,13 +60,29 @@ pub(super) async fn run(shared: &Shared) -> Result<(), Failure> {
 
 /// The status of the replica with the newest state.
 pub(super) async fn newest(shared: &Shared) -> Result<StatusReply, Failure> {
+    Ok(statuses(shared).await?.0)
+}
+
+/// The same, and those of all replicas that answer.
+async fn statuses(shared: &Shared) -> Result<(StatusReply, Vec<StatusReply>), Failure> {
     let timeout = shared.timeout.min(Duration::from_secs(5));
     let replies = status_replies_of_all(&status_builder(shared), &shared.addresses, false, timeout).await;
-    let answers = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
-    answers.max_by_key(|status| (status.keyspace.is_some(), status.applied_index)).cloned().ok_or_else(|| {
+    let all = Vec::from_iter(replies.iter().filter_map(|(_, reply)| reply.as_ref().ok()).cloned());
+    let newest = all.iter().max_by_key(|status| (status.keyspace.is_some(), status.applied_index)).cloned();
+    newest.map(|newest| (newest, all)).ok_or_else(|| {
         let replies = replies.into_iter().map(|(address, reply)| (address, reply.map(ReplicaStatus::from)));
         nobody(&shared.addresses, &Vec::from_iter(replies))
     })
+}
+
+/// The warnings of the replicas about themselves. The leader also warns of the problem of the move.
+fn not_ready(all: &[StatusReply]) -> BTreeSet<String> {
+    let of_each = all.iter().flat_map(|status| {
+        let is_shared = |text: &String| status.etcd_move.as_ref().is_some_and(|it| it.problem == *text);
+        let own = status.warnings.iter().filter(move |it| it.about == "move" && !is_shared(&it.text));
+        own.map(|it| format!("replica {}: {}", status.replica, it.text))
+    });
+    of_each.collect()
 }
 
 fn move_rows(moving: &EtcdMove) -> Vec<(&'static str, String)> {

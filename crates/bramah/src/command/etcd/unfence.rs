@@ -19,7 +19,7 @@ use crate::output::{Exit, Failure, Printer};
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
 
 const SIGN_IN: &str = "if etcd has a fence, give --from-user bramah-fence, and --from-password-file with the password of the fence";
-const KILL_REPLICAS: &str = "kill all replicas, or run `bramah etcd switch --back` if the cell works; give --force if their machines are off, or if the cell is not in charge";
+const KILL_REPLICAS: &str = "kill all replicas, or run `bramah etcd switch --back` if the cell works; give --force if their machines are off, or if the cell is not in charge, as after its restore";
 const FINISHED: &str =
     "the move was finished, so etcd knows neither the later writes of the cell nor its later locks";
 const OUTDATED: &str = "the standby had ended, so etcd lacks all later writes of the cell";

@@ -21,7 +21,9 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::etcd_commands::await_keyspace;
-use crate::support::{PATIENCE, ProcessCell, Replica, assert_fails, bramah, look_until, stdout};
+use crate::support::{
+    PATIENCE, ProcessCell, Replica, assert_fails, bramah, look_until, stdout, until_success,
+};
 
 async fn connect(cell: &ProcessCell) -> Client {
     Client::connect(&Tcp, &cell.layout.addresses()).await.expect("the replica listens")
@@ -542,6 +544,39 @@ fn late_calls_of_an_interrupted_switch_do_not_cost_the_copy() {
     call(&etcd, methods::ROLE_ADD, pb::Name { name: "bramah-fence".into() }).unwrap();
     assert_eq!(cell.json(&["etcd", "switch", "--force"])["state"], "leading");
     put(&etcd, "straggler", 0).unwrap_err();
+}
+
+#[test]
+fn a_copy_is_not_discarded_under_its_clients() {
+    let (_etcd, cell) = following();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    grant(&cell, 7, 600);
+    let stream = runtime.block_on(async {
+        let client = connect(&cell).await;
+        let (mut requests, mut responses) = client.open(methods::LEASE_KEEP_ALIVE).await.unwrap();
+        requests.send(&pb::LeaseId { id: 7 }).unwrap();
+        responses.next().await.unwrap();
+        (client, requests, responses)
+    });
+    assert_fails(&cell.run(&["etcd", "finish", "--discard"]), 1, &["1 stream of", "point them at etcd"]);
+    drop((stream, runtime));
+    until_success(|| cell.run(&["etcd", "finish", "--discard"]));
+}
+
+#[test]
+fn a_second_move_warns_of_the_same_limits_as_its_rehearsal() {
+    let etcd = ProcessCell::spawn(tempfile::tempdir().unwrap(), 1, 1, &["--etcd-max-txn-ops", "5000"]);
+    let cell = cell_with_credentials();
+    [&etcd, &cell].into_iter().for_each(|side| {
+        side.wait_for_leader();
+        await_keyspace(side);
+    });
+    cell.json(&["quota", "set", "/", "--bytes", "1000000"]);
+    for _ in 0..2 {
+        let losses = cell.json(&["etcd", "follow", "--from", &etcd.layout.addresses()])["losses"].to_string();
+        assert!(losses.contains("etcd may hold") && losses.contains("max_txn_ops"), "{losses}");
+        cell.json(&["etcd", "finish", "--discard"]);
+    }
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! Every replica is ready to use etcd before its clients need that.
 
 use std::io::{Read, Write};
+use std::path::PathBuf;
 
 use super::*;
-use crate::support::{run, until_success};
+use crate::support::run;
 
 fn sign_ins(etcd: &ProcessCell) -> Vec<String> {
     let (mut stream, mut text) =
@@ -15,12 +16,31 @@ fn sign_ins(etcd: &ProcessCell) -> Vec<String> {
     text.lines().filter(counts).map(str::to_owned).collect()
 }
 
+fn as_root(cell: &ProcessCell) -> Upstream {
+    let login = Some(("root".to_owned(), "right".to_owned()));
+    Upstream::new(Arc::new(Tcp), vec![cell.layout.addresses()], vec![login])
+}
+
+/// Setting a password does that, even if it stays the same.
+#[tokio::main(flavor = "current_thread")]
+async fn end_tokens(etcd: &ProcessCell) {
+    let same = pb::Password { name: "root".into(), password: "right".into(), ..Default::default() };
+    as_root(etcd).call_within((methods::USER_CHANGE_PASSWORD, &same), PATIENCE).await.unwrap();
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn use_lease_as_root(cell: &ProcessCell) -> Result<i64, Status> {
-    let login = Some(("root".to_owned(), "right".to_owned()));
-    let client = Upstream::new(Arc::new(Tcp), vec![cell.layout.addresses()], vec![login]);
+    let client = as_root(cell);
     client.call(methods::LEASE_GRANT, &pb::LeaseGrantRequest { id: 7, ttl: 600 }).await?;
     Ok(client.call(methods::LEASE_KEEP_ALIVE, &pb::LeaseId { id: 7 }).await?.ttl)
+}
+
+fn enable_auth(etcd: &ProcessCell) {
+    let root = pb::UserAddRequest { name: "root".into(), password: "right".into(), ..Default::default() };
+    call(etcd, methods::USER_ADD, root).unwrap();
+    call(etcd, methods::USER_GRANT_ROLE, pb::GrantRoleRequest { user: "root".into(), role: "root".into() })
+        .unwrap();
+    call(etcd, methods::AUTH_ENABLE, pb::Empty {}).unwrap();
 }
 
 /// Guarantee V-6.
@@ -29,11 +49,7 @@ fn a_restarted_replica_signs_in_before_its_first_client_and_reports_a_wrong_pass
     let (etcd, mut cell) = (ProcessCell::start(1), cell_with_credentials());
     cell.wait_for_leader();
     [&etcd, &cell].into_iter().for_each(await_keyspace);
-    let root = pb::UserAddRequest { name: "root".into(), password: "right".into(), ..Default::default() };
-    call(&etcd, methods::USER_ADD, root).unwrap();
-    call(&etcd, methods::USER_GRANT_ROLE, pb::GrantRoleRequest { user: "root".into(), role: "root".into() })
-        .unwrap();
-    call(&etcd, methods::AUTH_ENABLE, pb::Empty {}).unwrap();
+    enable_auth(&etcd);
     let file = cell.folder.path().join("credentials/_etcd/password");
     std::fs::write(&file, "right").unwrap();
     let as_root = ["--from-user", "root", "--from-password-file", file.to_str().unwrap()];
@@ -81,22 +97,64 @@ fn a_replica_passes_the_fence_without_its_file() {
     assert_eq!([&cell, &etcd].map(|side| keep_alive(side, 7)), [Ok(600), Ok(600)]);
 }
 
-/// Guarantee V-6.
-#[test]
-fn no_switch_begins_while_a_running_replica_is_not_ready() {
+fn file_of(cell: &ProcessCell, replica: usize, name: &str) -> PathBuf {
+    cell.folder.path().join(format!("credentials-{replica}/_etcd/{name}"))
+}
+
+/// An etcd, and three replicas with their own credentials.
+fn etcd_and_three() -> (ProcessCell, ProcessCell) {
     let (etcd, mut cell) = (ProcessCell::start(1), ProcessCell::start_some(3, 0));
-    let folder = cell.folder.path().to_owned();
-    let file = |replica: usize, name: &str| folder.join(format!("credentials-{replica}/_etcd/{name}"));
     for replica in 1..=3 {
-        std::fs::create_dir_all(file(replica, "")).unwrap();
-        std::fs::write(file(replica, "fence-password"), "secret").unwrap();
-        let mut server = cell.layout.server(replica, &folder.join(format!("replica-{replica}")));
-        server.arg("--mirror-credentials").arg(folder.join(format!("credentials-{replica}")));
+        std::fs::create_dir_all(file_of(&cell, replica, "")).unwrap();
+        std::fs::write(file_of(&cell, replica, "fence-password"), "secret").unwrap();
+        let mut server = cell.layout.server(replica, &cell.folder.path().join(format!("replica-{replica}")));
+        server.arg("--mirror-credentials").arg(cell.folder.path().join(format!("credentials-{replica}")));
         cell.replicas.push(Replica::spawn(&mut server));
     }
     cell.wait_until_well();
     [&etcd, &cell].into_iter().for_each(await_keyspace);
+    (etcd, cell)
+}
+
+#[test]
+fn a_leader_that_cannot_use_etcd_hands_over() {
+    let (etcd, cell) = etcd_and_three();
+    enable_auth(&etcd);
+    let file = |replica| file_of(&cell, replica, "password");
+    (1..=3).for_each(|replica| std::fs::write(file(replica), "right").unwrap());
+    let (from, password) = (etcd.layout.addresses(), file(1));
+    cell.json(&[
+        "etcd",
+        "follow",
+        "--from",
+        &from,
+        "--from-user",
+        "root",
+        "--from-password-file",
+        password.to_str().unwrap(),
+    ]);
+    let priority = |replica: usize| cell.json(&["status"])["replicas"][replica - 1]["leader_priority"].take();
+
+    let leader = cell.wait_for_leader();
+    std::fs::write(file(leader), "wrong").unwrap();
+    cell.replicas[leader - 1].wait_for_log("not ready for the move");
+    end_tokens(&etcd);
+    assert_ne!(look_until(|| cell.wait_for_leader(), |now| *now != leader), leader);
+    assert_eq!(look_until(|| priority(leader), |it| *it == 0), 0);
+    std::fs::write(file(leader), "right").unwrap();
+    assert_eq!(look_until(|| priority(leader), |it| *it == 1), 1);
+
+    drop(etcd);
+    let all_warn = |it: &Value| it.as_array().is_some_and(|it| it.len() == 3);
+    assert!(all_warn(&look_until(|| move_of(&cell)["not_ready"].take(), all_warn)));
+}
+
+/// Guarantee V-6.
+#[test]
+fn no_switch_begins_while_a_running_replica_is_not_ready() {
+    let (etcd, mut cell) = etcd_and_three();
     cell.json(&["etcd", "follow", "--from", &etcd.layout.addresses()]);
+    let file = |replica, name| file_of(&cell, replica, name);
     let is_refused = |flag, why| {
         assert!(look_until(|| stdout(&cell.run(&["status"])), |it| it.contains(why)).contains(why));
         let at_first = ["etcd", "switch", flag, "--addresses", &cell.layout.replicas[0].0];

@@ -202,7 +202,7 @@ async fn read(
         let response = responses.next().await?.ok_or(Status::STOPPED)?;
         if response.compact_revision > 0 {
             return Err(refusal(
-                "etcd has compacted revisions that the copy lacks; run `bramah etcd finish --discard`, and follow again",
+                "etcd has compacted revisions that the copy lacks; point the clients at etcd, run `bramah etcd finish --discard`, and follow again",
             ));
         } else if response.canceled {
             return Err(Status::new(bramah_etcd::Code::Unavailable, response.cancel_reason));

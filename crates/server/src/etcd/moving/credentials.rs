@@ -12,7 +12,8 @@ use crate::etcd::passwords;
 use crate::etcd::service::Etcd;
 use crate::etcd::writer::CALL_LIMIT;
 
-const DIFFERS: &str = "its file _etcd/fence-password differs from that of the leader";
+const DIFFERS: &str =
+    "its file _etcd/fence-password differs from that of the leader, and either may be wrong";
 const NO_LOGIN: &str = "etcd has Auth, and the file _etcd/password is missing";
 const NOT_ROOT: &str =
     "etcd 3.4 can get the password of root back only in plain text; let the replicas sign in as root";

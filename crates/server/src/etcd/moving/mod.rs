@@ -6,6 +6,7 @@
 mod messages;
 mod record;
 mod credentials;
+mod yielding;
 mod readiness;
 mod members;
 mod leases;

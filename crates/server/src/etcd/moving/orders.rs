@@ -102,7 +102,7 @@ impl Etcd {
         } else if has(fence::NAME) || fence::reliance(&etcd.outside).await?.is_some() {
             "etcd has the fence of another move; lift it with `bramah etcd unfence`"
         } else if users.iter().any(|user| CellUser::move_of(user).is_some()) {
-            "another cell has switched from this etcd; run `bramah etcd finish --discard` there, or `bramah etcd unfence` if it is gone"
+            "another cell has switched from this etcd, or this one before a restore; run `bramah etcd finish --discard` there, or `bramah etcd unfence` if it is gone"
         } else if !etcd.outside.call(ALARM, &pb::AlarmRequest::default()).await?.alarms.is_empty() {
             "etcd has an alarm; see `etcdctl alarm list`"
         } else {
@@ -139,7 +139,7 @@ impl Etcd {
         let changed = fence::compare_auth(&etcd.outside, &auth, link.auth_revision).await?;
         if changed == fence::Changed::UsersOrRoles {
             return Err(refusal(
-                "users or roles were changed in etcd, by hand or by `bramah etcd unfence`; run `bramah etcd finish --discard`, and follow again",
+                "users or roles were changed in etcd, by hand or by `bramah etcd unfence`; point the clients at etcd, run `bramah etcd finish --discard`, and follow again",
             ));
         }
         self.note_pauses(link, bcrypt_cost).await?;
@@ -206,7 +206,8 @@ impl Etcd {
 
     /// What the leader or any running replica reports. One that cannot use etcd would cost its clients their leases.
     async fn trouble(&self) -> Result<Option<String>, Status> {
-        let warning = self.overview.warning_about(move_status::TOPIC).await;
+        let warnings = self.overview.warnings_about(move_status::TOPIC).await;
+        let warning = warnings.into_iter().find_map(|(replica, text)| Some((replica, text?)));
         let link = self.link().ok_or(OVERTAKEN)?;
         if !link.difference.is_empty() {
             return Err(refusal(&link.difference));

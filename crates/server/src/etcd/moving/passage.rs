@@ -1,5 +1,6 @@
 //! The tries of one call that is passed on to etcd.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bramah_cell::internal::Backoff;
@@ -63,7 +64,8 @@ impl Etcd {
 
     /// Waits before the next try, and fails if no time is left for one, or if it would fail too.
     pub(super) async fn pause(&self, link: &Link, passage: &mut Passage, why: Status) -> Result<(), Status> {
-        if !self.lacks_credentials(link, &why).await {
+        let is_cut_off = link.phase == Phase::Following && self.linked.is_cut_off.load(Relaxed);
+        if !is_cut_off && !self.lacks_credentials(link, &why).await {
             if timeout(passage.backoff.fail(), self.until_turn_ends(link.turn)).await.is_ok() {
                 passage.backoff.reset();
             }

@@ -2,7 +2,6 @@
 //!
 //! Connecting and signing in take up to ten round trips and a hash. A keep-alive that had to wait for them could lose its lease.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::internal::until_state;
@@ -11,9 +10,10 @@ use bramah_etcd::moving::{Login, is_denial};
 use bramah_etcd::{Status, pb};
 use bramah_machine::State;
 use bramah_machine::internal::moving::{Link, Phase};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::record::{PATIENCE, explained};
+use super::yielding::Yielding;
 use crate::etcd::linked::Connections;
 use crate::etcd::service::Etcd;
 use crate::front::LOOK_EVERY;
@@ -35,10 +35,12 @@ struct Denial {
 impl Etcd {
     /// Runs for as long as it is polled.
     pub(super) async fn stay_connected(&self) {
+        let mut yielding = Yielding::default();
         loop {
             let Some(link) = self.link().filter(|link| link.phase != Phase::Discarded) else {
                 self.linked.forget();
                 self.warn_of(None);
+                yielding.end(self);
                 // Without a move, no entry should wake this task.
                 sleep(LOOK_EVERY).await;
                 continue;
@@ -51,32 +53,42 @@ impl Etcd {
             tokio::select! {
                 biased;
                 () = until_state(&self.front.cell, has_changed) => {}
-                () = self.check_regularly(&link) => {}
+                () = self.check_regularly(&link, &mut yielding) => {}
             }
         }
     }
 
     /// Also reads the files again, so that correcting them needs no restart. Never returns.
-    async fn check_regularly(&self, link: &Link) {
+    async fn check_regularly(&self, link: &Link, yielding: &mut Yielding) {
         let (mut denial, mut was_ready) = (None, None);
         loop {
-            let etcd = self.reread_connections().await;
+            let (next, read) = (Instant::now() + PATIENCE, self.reread_connections().await);
             match link.phase {
                 Phase::Following | Phase::Leading => {
-                    let trouble = self.check(link, etcd, &mut denial).await.err();
-                    match &trouble {
-                        _ if was_ready == Some(trouble.is_none()) => {}
-                        None => tracing::info!("this replica is connected to etcd"),
-                        Some(why) => tracing::warn!("this replica is not ready for the move, because {why}"),
-                    }
-                    was_ready = Some(trouble.is_none());
+                    let (checked, used) = tokio::join!(
+                        biased;
+                        async { self.check_passwords(link, &*read?).await },
+                        async { use_unless_denied(&*self.connections().await?, link.phase, &mut denial).await },
+                    );
+                    let trouble = match &used {
+                        Ok(()) => checked.err().map(|why| why.to_string()),
+                        Err(why) => Some(format!("it cannot use etcd: {}", explained(why))),
+                    };
+                    log_change(&mut was_ready, trouble.as_deref());
                     self.warn_of(trouble);
+                    match used {
+                        Ok(()) => yielding.end(self),
+                        Err(_) => yielding.note_failure(self).await,
+                    }
                 }
                 // During a switch, only calls that are needed may make etcd hash a password.
                 Phase::Preparing | Phase::Switching | Phase::Draining | Phase::Opening => {}
-                _ => self.warn_of(None),
+                _ => {
+                    self.warn_of(None);
+                    yielding.end(self);
+                }
             }
-            sleep(PATIENCE).await;
+            sleep_until(next).await;
         }
     }
 
@@ -84,22 +96,19 @@ impl Etcd {
         *self.front.sources.warnings.etcd_trouble.lock() = trouble;
     }
 
-    async fn check(
-        &self,
-        link: &Link,
-        etcd: Result<Arc<Connections>, Status>,
-        denial: &mut Option<Denial>,
-    ) -> Result<(), String> {
-        let etcd = etcd.map_err(|why| why.to_string())?;
-        let of_fence = async {
-            match link.phase {
-                Phase::Following => self.compare_fence_password(link, &etcd).await,
-                _ => Ok(()),
-            }
-        };
-        let (of_fence, used, of_login) = tokio::join!(biased; of_fence, use_unless_denied(&etcd, link.phase, denial), self.check_login(&etcd));
-        used.map_err(|why| format!("it cannot use etcd: {}", explained(&why)))?;
-        of_fence.and(of_login).map_err(|why| why.to_string())
+    async fn check_passwords(&self, link: &Link, etcd: &Connections) -> Result<(), Status> {
+        if link.phase == Phase::Following {
+            self.compare_fence_password(link, etcd).await?;
+        }
+        self.check_login(etcd).await
+    }
+}
+
+fn log_change(was_ready: &mut Option<bool>, trouble: Option<&str>) {
+    match trouble {
+        _ if was_ready.replace(trouble.is_none()) == Some(trouble.is_none()) => {}
+        None => tracing::info!("this replica is connected to etcd"),
+        Some(why) => tracing::warn!("this replica is not ready for the move, because {why}"),
     }
 }
 
@@ -133,6 +142,6 @@ async fn use_connections(etcd: &Connections, phase: Phase) -> Result<(), Status>
         }
         Ok(())
     };
-    let (renewing, outside) = tokio::join!(biased; renewing, outside);
-    outside.and(renewing)
+    let (renewing, outside, probed) = tokio::join!(biased; renewing, outside, etcd.renewing.probe());
+    outside.and(renewing).and(probed)
 }
