@@ -151,7 +151,8 @@ fn move_with_wrong_file(setting: &Setting, tally: &mut Tally) -> Result<()> {
     }
     let mut pair = Pair::follow(setting, etcd)?;
     tally.step("a replica with a wrong password of the fence keeps its locks in a switch back", || {
-        pair.order("switch")?;
+        // All replicas and etcd hash that password at first.
+        pair.order("switch --timeout 60s")?;
         pair.restart_follower_with_wrong_password()?;
         let holders = locks_at_all_replicas(&pair, 2)?;
         pair.order("switch --back")?;
