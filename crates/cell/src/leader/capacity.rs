@@ -24,11 +24,15 @@ pub(crate) async fn set_capacity(replica: Arc<Replica>) {
 }
 
 async fn follow_voters(replica: &Replica) {
+    let elected = Instant::now();
     loop {
+        // An earlier answer without a limit may precede the one that the last leader got.
+        let links = replica.network.links.to_voters();
+        let knows_all =
+            links.iter().all(|(_, link)| link.has_answered_since(elected) || link.memory().is_some());
         let voters = memory_of_voters(replica);
-        let knows_all = replica.network.links.to_voters().iter().all(|(_, link)| link.has_answered());
         let change = replica.machine.read(|state| {
-            // A voter that has never answered this replica may be the one that set the capacity.
+            // A voter whose limit this replica does not know may be the one that set the capacity.
             let ceiling = state.capacity().filter(|_| !knows_all);
             Some(wanted(&voters, state).into_iter().chain(ceiling).min())
                 .filter(|wanted| *wanted != state.capacity() && state.version() >= HISTORY_VERSION)

@@ -196,9 +196,9 @@ impl Link {
         Arc::clone(&self.condition.lock().0)
     }
 
-    /// Whether the member has answered a probe since this replica started.
-    pub(crate) fn has_answered(&self) -> bool {
-        self.condition.lock().1.is_some()
+    /// Whether the member has answered a probe since then.
+    pub(crate) fn has_answered_since(&self, then: Instant) -> bool {
+        self.condition.lock().1 >= Some(then)
     }
 
     /// `None` unless the member has reported a memory limit.
