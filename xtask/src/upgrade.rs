@@ -15,7 +15,7 @@ use crate::{test_programs, workspace};
 
 /// The commit of the last release, which must be updated with each release. The APIs of the Go and Python clients are
 /// compared with it too.
-pub(crate) const RELEASED: &str = "39d52ebc";
+pub(crate) const RELEASED: &str = "bbd31d00";
 
 /// Timeout of a build, and of the test.
 const LIMIT: Duration = Duration::from_secs(60 * 60);

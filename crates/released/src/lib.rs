@@ -7,3 +7,4 @@
 
 mod r35e534df;
 mod r39d52ebc;
+mod rbbd31d00;

@@ -27,7 +27,7 @@ use crate::trio::{LIMIT, path};
 const FOLDERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
 
 /// The commit and the cell version of each.
-const RELEASES: [(&str, u32); 2] = [("d9361a8", 1), ("39d52ebc", 5)];
+const RELEASES: [(&str, u32); 3] = [("d9361a8", 1), ("39d52ebc", 5), ("bbd31d00", 6)];
 
 /// How many commands the session of the lock's holder had sent.
 const COMMANDS: u64 = 7;

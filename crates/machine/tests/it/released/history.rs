@@ -112,9 +112,14 @@ impl History {
     }
 
     pub(super) fn entry_if(&mut self, requests: Vec<(Request, Conditions)>) -> Vec<Outcome> {
+        let encode = |(request, conditions): (Request, _)| request.encode_with(&conditions).unwrap();
+        self.encoded_entry(requests.into_iter().map(encode).collect())
+    }
+
+    pub(super) fn encoded_entry(&mut self, requests: Vec<Vec<u8>>) -> Vec<Outcome> {
         let mut batch = BatchBuilder::new();
-        for (request, conditions) in requests {
-            batch.push_encoded(&request.encode_with(&conditions).unwrap()).unwrap();
+        for request in requests {
+            batch.push_encoded(&request).unwrap();
         }
         let batch = match self.state.version() {
             HISTORY_VERSION.. => batch.finish_at(self.time_ms, 1_800_000_000_000 + self.time_ms),

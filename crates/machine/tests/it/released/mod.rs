@@ -3,11 +3,12 @@
 //!
 //! `tests/released/version-N` holds entries, and what came of them where a program first knew version N of the rules.
 //! Such a file is never written anew. For another version, add its number to `RELEASED` and run the test: it writes the
-//! file. `version-5-additions` is such a file for what version 5 encodes as older commands.
+//! file. `version-N-additions` is such a file for what a version encodes as older commands, or with a tag.
 
 mod history;
 mod limits;
 mod version_5;
+mod version_6;
 
 use std::collections::BTreeSet;
 
@@ -16,14 +17,17 @@ use bramah_machine::{
     Batch, Change, LogEntry, NEWEST_VERSION, OLDEST_VERSION, Outcome, Path, Request, State, decode_outcomes,
     encode_outcomes,
 };
+use history::History;
 use twox_hash::XxHash3_64;
 
 use crate::snapshot::snapshot_of;
-use history::History;
 
 /// The versions of which a program was released.
-const RELEASED: [u32; 3] = [1, 4, 5];
-const ADDITIONS: &str = "version-5-additions";
+const RELEASED: [u32; 4] = [1, 4, 5, 6];
+
+/// The files with what a version added, and the history that each was recorded from.
+const ADDITIONS: [(&str, fn() -> History); 2] =
+    [("version-5-additions", version_5::told), ("version-6-additions", version_6::told)];
 
 /// The replica that gets the replies of the keyspace.
 const SENDER: u64 = 1;
@@ -135,21 +139,25 @@ fn does_what_released_programs_did() {
     }
 }
 
-/// Guarantee G-10, for the commands, answers and refusals that are encoded as others.
+/// Guarantee G-10, for tagged commands, and for the commands, answers and refusals that are encoded as others.
 #[test]
-fn does_what_version_5_added() {
-    for snapshot_every in [usize::MAX, 1] {
-        replay(ADDITIONS, version_5::told, snapshot_every);
+fn does_what_released_versions_added() {
+    for (name, tell) in ADDITIONS {
+        for snapshot_every in [usize::MAX, 1] {
+            replay(name, tell, snapshot_every);
+        }
     }
 }
 
 /// A released replica must understand what a new leader proposes.
 #[test]
-fn encodes_what_version_5_added_as_it_did() {
-    let (told, (recorded, _)) = (version_5::told().entries, recorded(ADDITIONS, version_5::told));
-    assert_eq!(told.len(), recorded.len());
-    for (index, (told, recorded)) in told.iter().zip(&recorded).enumerate() {
-        assert!(told.batch == recorded.batch, "entry {index}: {:#?}", requests_of(told));
+fn encodes_what_released_versions_added_as_they_did() {
+    for (name, tell) in ADDITIONS {
+        let (told, (recorded, _)) = (tell().entries, recorded(name, tell));
+        assert_eq!(told.len(), recorded.len(), "{name}");
+        for (index, (told, recorded)) in told.iter().zip(&recorded).enumerate() {
+            assert!(told.batch == recorded.batch, "{name}, entry {index}: {:#?}", requests_of(told));
+        }
     }
 }
 

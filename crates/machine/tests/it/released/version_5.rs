@@ -39,7 +39,7 @@ pub(super) fn told() -> History {
     east
 }
 
-fn write(text: &str, contents: impl Into<Bytes>) -> Command {
+pub(super) fn write(text: &str, contents: impl Into<Bytes>) -> Command {
     Command::SetContents(SetContents { contents: contents.into(), parents: true, ..set(text, "") })
 }
 
@@ -51,11 +51,11 @@ fn key(text: &str) -> Identity {
     Identity::Key(text.into())
 }
 
-fn tree(top: &str) -> Scope {
+pub(super) fn tree(top: &str) -> Scope {
     Scope::Tree(path(top))
 }
 
-fn put(key: &'static str, lease: i64) -> Operation {
+pub(super) fn put(key: &'static str, lease: i64) -> Operation {
     let (key, value) = (key.into(), Some(key.into()));
     Operation::Step(Step::Put(Put { key, value, lease: Some(lease), returns_previous: false }))
 }
@@ -66,43 +66,43 @@ fn conditions(fill: impl FnOnce(&mut Conditions)) -> Conditions {
     conditions
 }
 
-fn addition(id: u64, west: &History, source: Scope, target: Scope) -> Command {
+pub(super) fn addition(id: u64, west: &History, source: Scope, target: Scope) -> Command {
     let summary = west.state.mirror_summary(&Principal::superuser(), &source).unwrap();
     MirrorCommand::new(id, target, Action::Add { cell: "west".into(), source, summary, now_ms: 77 }).into()
 }
 
 #[track_caller]
-fn refused(outcome: Outcome, text: &str) {
+pub(super) fn refused(outcome: Outcome, text: &str) {
     let refusal = outcome.unwrap_err().to_string();
     assert!(refusal.contains(text), "{refusal}");
 }
 
 impl History {
-    fn send(&mut self, command: impl Into<Command>) -> Outcome {
+    pub(super) fn send(&mut self, command: impl Into<Command>) -> Outcome {
         self.run(Identity::Anonymous, command.into())
     }
 
-    fn set_capacity(&mut self, bytes: Option<u64>) -> Outcome {
+    pub(super) fn set_capacity(&mut self, bytes: Option<u64>) -> Outcome {
         let Request { identity, command } = Request::set_capacity(bytes);
         self.run(identity, command)
     }
 
-    fn map(&self, mounts: &str) -> Command {
+    pub(super) fn map(&self, mounts: &str) -> Command {
         CellMap::write(format!("{CELLS}{mounts}").into(), self.state.map_generation())
     }
 
-    fn call(&self, operation: Operation) -> Command {
+    pub(super) fn call(&self, operation: Operation) -> Command {
         let number = self.entries.len() as u64;
         let origin = Origin { sender: super::SENDER, number, settled: number - 1 };
         Command::Keyspace(Box::new(Call { origin, token: None, operation }))
     }
 
-    fn mirror(&self, id: u64) -> Mirror {
+    pub(super) fn mirror(&self, id: u64) -> Mirror {
         self.state.mirror(id).unwrap().clone()
     }
 
     /// The commands that make a mirror equal to its source.
-    fn catching_up(&self, id: u64, west: &History) -> Vec<MirrorCommand> {
+    pub(super) fn catching_up(&self, id: u64, west: &History) -> Vec<MirrorCommand> {
         let mirror = self.mirror(id);
         let sums = self.state.mirror_checksums(&mirror.target);
         let (_, buckets, answer) =
@@ -111,7 +111,7 @@ impl History {
         mirror.step(&difference, west.state.revision_of(&mirror.source), 88)
     }
 
-    fn catch_up(&mut self, id: u64, west: &History) {
+    pub(super) fn catch_up(&mut self, id: u64, west: &History) {
         for command in self.catching_up(id, west) {
             self.send(command).unwrap();
         }
