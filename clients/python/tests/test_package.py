@@ -1,7 +1,10 @@
 """The examples, the documentation, the generated code and the types."""
 
+import ast
+import graphlib
 import inspect
 import re
+from importlib.util import resolve_name
 from typing import Any, assert_type
 from unittest import mock
 
@@ -108,3 +111,17 @@ def test_a_cell_that_cannot_start_says_why(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setenv("BRAMAH_PROGRAM", "no-such-program")
     with pytest.raises(FileNotFoundError, match="set BRAMAH_PROGRAM"):
         Cell()
+
+
+def test_no_modules_import_each_other() -> None:
+    """Imports that only a type checker sees count too."""
+    imports: dict[str, set[str]] = {}
+    for file in (ROOT / "src").rglob("*.py"):
+        *package, name = file.relative_to(ROOT / "src").with_suffix("").parts
+        imports[".".join([*package, name])] = {
+            resolve_name("." * node.level + node.module, ".".join(package))
+            for node in ast.walk(ast.parse(file.read_text()))
+            if isinstance(node, ast.ImportFrom) and node.module
+        }
+    assert "bramah.aio._recipes" in imports["bramah.aio._client"]
+    graphlib.TopologicalSorter(imports).prepare()

@@ -1,8 +1,10 @@
 """Semaphores and queues. They work together with those of the other languages."""
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from .._core import queue
+from .._core.router import Router
+from .._core.runtime import Runtime
 from .._core.semaphore import MAX_PERMITS, Permit
 from .._options import check_seconds
 from .._values import Item, to_bytes
@@ -10,14 +12,21 @@ from ..errors import Error, InvalidArgument
 from ._locks import Lock
 from ._resource import opens
 
-if TYPE_CHECKING:
-    from ._client import Client
+
+class _Client(Protocol):
+    """What the recipes need of a client. They ask for each call, because a forked process gets new ones."""
+
+    @property
+    def _runtime(self) -> Runtime: ...
+
+    @property
+    def _router(self) -> Router: ...
 
 
 class Semaphore:
     """Limits how many clients do something at a time. Each permit is a lock file in a directory."""
 
-    def __init__(self, client: "Client", path: str, permits: int, lock_delay: float) -> None:
+    def __init__(self, client: _Client, path: str, permits: int, lock_delay: float) -> None:
         if not 1 <= permits <= MAX_PERMITS:
             raise InvalidArgument(f"permits is {permits}; a semaphore has 1 to {MAX_PERMITS}")
         self._client = client
@@ -42,7 +51,7 @@ class Queue:
     An item is numbered before it is written, so it may appear after one with a higher number.
     """
 
-    def __init__(self, client: "Client", path: str) -> None:
+    def __init__(self, client: _Client, path: str) -> None:
         self._client = client
         self._path = path
 
