@@ -236,7 +236,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "snapshot.log_bytes",
         kind: Kind::Bytes,
         default: Default::Value("64MiB"),
-        help: "Write a new snapshot after the log has grown by this much. This bounds the log size on disk and the restart time",
+        help: "Write a new snapshot after the log has grown by this much, or by about the size of the last snapshot if that is more",
     },
     Setting {
         key: "max_connections",
