@@ -123,6 +123,11 @@ impl Proxy {
         options: Options,
         source: &Source,
     ) -> Result<Self, StartError> {
+        Self::start_workers(settings, options, source)
+    }
+
+    /// Not async, so that only this crate compiles it.
+    fn start_workers(settings: Settings, options: Options, source: &Source) -> Result<Self, StartError> {
         if let Some(problem) = contradiction(&settings, &options, source) {
             return Err(StartError::Setting(problem));
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bramah_balance::Instance;
 use bramah_client::discovery::{Follower, Instance as Described, Registered, Snapshot};
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -62,23 +63,30 @@ impl Drop for Followed {
 impl Followed {
     /// Follows the registry. The first list has all instances with an IP address, and those whose host names
     /// resolve within 2 s. The others are added later.
-    pub async fn start(
+    pub async fn start(follower: Follower, chosen: Chosen) -> (Followed, watch::Receiver<Arc<Upstreams>>) {
+        Self::starting(follower, chosen).await
+    }
+
+    /// Boxed, so that only this crate compiles it.
+    fn starting(
         follower: Follower,
         mut chosen: Chosen,
-    ) -> (Followed, watch::Receiver<Arc<Upstreams>>) {
-        let mut names = ResolvedNames::new();
-        let named = chosen.names(&follower.snapshot());
-        if let Ok(found) = timeout(LOOK_UP_LIMIT, look_up(named)).await {
-            record(found, &mut names);
-        }
-        let (lists, told) = watch::channel(Arc::new(chosen.list(&follower.snapshot(), &names)));
-        let snapshots = follower.subscribe();
-        let following = async move {
-            follow(snapshots, chosen, names, look_up, lists).await;
-            // Once it is dropped, it sends no more snapshots.
-            drop(follower);
-        };
-        (Followed(tokio::spawn(following)), told)
+    ) -> BoxFuture<'static, (Followed, watch::Receiver<Arc<Upstreams>>)> {
+        Box::pin(async move {
+            let mut names = ResolvedNames::new();
+            let named = chosen.names(&follower.snapshot());
+            if let Ok(found) = timeout(LOOK_UP_LIMIT, look_up(named)).await {
+                record(found, &mut names);
+            }
+            let (lists, told) = watch::channel(Arc::new(chosen.list(&follower.snapshot(), &names)));
+            let snapshots = follower.subscribe();
+            let following = async move {
+                follow(snapshots, chosen, names, look_up, lists).await;
+                // Once it is dropped, it sends no more snapshots.
+                drop(follower);
+            };
+            (Followed(tokio::spawn(following)), told)
+        })
     }
 
     /// Follows the instances at these addresses, which have the form `HOST:PORT`. Host names are looked up again
@@ -88,31 +96,41 @@ impl Followed {
     ///
     /// If a host name cannot be resolved now.
     pub async fn places(places: &[String]) -> Result<(Followed, watch::Receiver<Arc<Upstreams>>), NameError> {
-        let mut names = ResolvedNames::new();
-        let mut instances = BTreeMap::new();
-        for place in places {
-            let none = || io::Error::new(io::ErrorKind::NotFound, "it has none");
-            let found = timeout(FIRST_LOOK_UP_LIMIT, tokio::net::lookup_host(place)).await;
-            let found: io::Result<Vec<_>> = found.map_err(io::Error::from).flatten().map(Iterator::collect);
-            let found = found.and_then(|found| if found.is_empty() { Err(none()) } else { Ok(found) });
-            let found = found.map_err(|error| NameError { name: place.clone(), error })?;
-            // The look-up succeeded, so there is a port.
-            let (host, port) = place.rsplit_once(':').unwrap_or((place, ""));
-            let host = host.trim_start_matches('[').trim_end_matches(']');
-            let described = Described::new(host, port.parse().unwrap_or_default());
-            record(vec![(described.authority(), found)], &mut names);
-            let id: Arc<str> = place.as_str().into();
-            instances.insert(Arc::clone(&id), Arc::new(Registered::new("", id, described)));
-        }
-        let mut snapshot = Snapshot::default();
-        snapshot.services.insert("".into(), Arc::new(instances));
-        let mut chosen = Chosen { service: String::new(), tag: None };
-        let (lists, told) = watch::channel(Arc::new(chosen.list(&snapshot, &names)));
-        let following = async move {
-            let (_unchanging, snapshots) = watch::channel(Arc::new(snapshot));
-            follow(snapshots, chosen, names, look_up, lists).await;
-        };
-        Ok((Followed(tokio::spawn(following)), told))
+        Self::resolving(places).await
+    }
+
+    /// Boxed, so that only this crate compiles it.
+    fn resolving(
+        places: &[String],
+    ) -> BoxFuture<'_, Result<(Followed, watch::Receiver<Arc<Upstreams>>), NameError>> {
+        Box::pin(async move {
+            let mut names = ResolvedNames::new();
+            let mut instances = BTreeMap::new();
+            for place in places {
+                let none = || io::Error::new(io::ErrorKind::NotFound, "it has none");
+                let found = timeout(FIRST_LOOK_UP_LIMIT, tokio::net::lookup_host(place)).await;
+                let found: io::Result<Vec<_>> =
+                    found.map_err(io::Error::from).flatten().map(Iterator::collect);
+                let found = found.and_then(|found| if found.is_empty() { Err(none()) } else { Ok(found) });
+                let found = found.map_err(|error| NameError { name: place.clone(), error })?;
+                // The look-up succeeded, so there is a port.
+                let (host, port) = place.rsplit_once(':').unwrap_or((place, ""));
+                let host = host.trim_start_matches('[').trim_end_matches(']');
+                let described = Described::new(host, port.parse().unwrap_or_default());
+                record(vec![(described.authority(), found)], &mut names);
+                let id: Arc<str> = place.as_str().into();
+                instances.insert(Arc::clone(&id), Arc::new(Registered::new("", id, described)));
+            }
+            let mut snapshot = Snapshot::default();
+            snapshot.services.insert("".into(), Arc::new(instances));
+            let mut chosen = Chosen { service: String::new(), tag: None };
+            let (lists, told) = watch::channel(Arc::new(chosen.list(&snapshot, &names)));
+            let following = async move {
+                let (_unchanging, snapshots) = watch::channel(Arc::new(snapshot));
+                follow(snapshots, chosen, names, look_up, lists).await;
+            };
+            Ok((Followed(tokio::spawn(following)), told))
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_CLIENT_NAME_BYTES, MAX_LEASE, MIN_LEASE};
 use bramah_wire::pool::Pool;
 use bramah_wire::transport::{Tcp, Transport, channel};
+use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::client::Client;
@@ -268,35 +269,37 @@ impl ClientBuilder {
         Ok(Client::start_without_session(runtime, self.settings().await?, deadline))
     }
 
-    async fn settings(mut self) -> Result<Settings, Error> {
-        for address in &mut self.addresses {
-            let (plain, is_secure) = split_scheme(address);
-            self.security.is_on |= is_secure;
-            *address = plain.to_owned();
-        }
-        self.check()?;
-        self.token.sign(()).await.map_err(|message| Error::InvalidArgument { message })?;
-        let transport = self.security.secure(Arc::clone(&self.transport)).await?;
-        Ok(Settings {
-            addresses: self.addresses,
-            cell: self.cell,
-            confirms_on_close: self.confirms_on_close,
-            renews_early: self.renews_early,
-            close_patience: if self.closes_patiently { self.deadline } else { Duration::ZERO },
-            route: self.route,
-            name: self.name,
-            lease_ms: u32::try_from(self.lease.as_millis()).unwrap_or(u32::MAX),
-            grace: self.grace,
-            token: self.token,
-            is_further: false,
-            is_secure: self.security.is_on,
-            security: (self.security, self.transport),
-            pool: Arc::new(Pool::new(Arc::clone(&transport), TIMEOUTS)),
-            leader_lookups: Arc::default(),
-            transport,
-            seed: self.seed,
-            cache_bytes: self.cache_bytes,
-            cache_clock: self.cache_clock,
+    fn settings(mut self) -> BoxFuture<'static, Result<Settings, Error>> {
+        Box::pin(async move {
+            for address in &mut self.addresses {
+                let (plain, is_secure) = split_scheme(address);
+                self.security.is_on |= is_secure;
+                *address = plain.to_owned();
+            }
+            self.check()?;
+            self.token.sign(()).await.map_err(|message| Error::InvalidArgument { message })?;
+            let transport = self.security.secure(Arc::clone(&self.transport)).await?;
+            Ok(Settings {
+                addresses: self.addresses,
+                cell: self.cell,
+                confirms_on_close: self.confirms_on_close,
+                renews_early: self.renews_early,
+                close_patience: if self.closes_patiently { self.deadline } else { Duration::ZERO },
+                route: self.route,
+                name: self.name,
+                lease_ms: u32::try_from(self.lease.as_millis()).unwrap_or(u32::MAX),
+                grace: self.grace,
+                token: self.token,
+                is_further: false,
+                is_secure: self.security.is_on,
+                security: (self.security, self.transport),
+                pool: Arc::new(Pool::new(Arc::clone(&transport), TIMEOUTS)),
+                leader_lookups: Arc::default(),
+                transport,
+                seed: self.seed,
+                cache_bytes: self.cache_bytes,
+                cache_clock: self.cache_clock,
+            })
         })
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -128,44 +129,47 @@ impl Client {
         Instant::now() + self.deadline
     }
 
-    pub(crate) async fn start(
+    /// Boxed, so that only this crate compiles the session.
+    pub(crate) fn start(
         runtime: Runtime,
         settings: Settings,
         deadline: Duration,
-    ) -> Result<Self, Error> {
-        let queue = Arc::new(Queue::new(runtime));
-        let view = Arc::new(Mutex::new(SessionView::default()));
-        let (reply, opened) = oneshot::channel();
-        let (sender, done) = watch::channel(());
-        let (events, _) = broadcast::channel(events::BUFFER);
-        let weak_events = events.downgrade();
-        let handles = Arc::<Handles>::default();
-        let opening = Opening::new(deadline, reply);
-        let cache = Arc::new(Store::new(settings.cache_clock.clone(), settings.cache_bytes));
-        let context = TaskContext {
-            queue: queue.clone(),
-            view: view.clone(),
-            handles: handles.clone(),
-            cache: cache.clone(),
-        };
-        let session = Session::new(settings.clone(), context, events, opening, sender);
-        let (cache, caches, unfinished) = (Some(cache), AtomicUsize::new(0), Arc::default());
-        let shared = Shared {
-            queue,
-            view,
-            handles,
-            cache,
-            caches,
-            events: weak_events,
-            settings,
-            further: AtomicU64::new(0),
-            unfinished,
-            done,
-        };
-        let client = Self::of(Arc::new(shared), deadline);
-        client.runtime().spawn(session.run());
-        opened.await.unwrap_or_else(|_| Err(Error::closed(false)))?;
-        Ok(client)
+    ) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let queue = Arc::new(Queue::new(runtime));
+            let view = Arc::new(Mutex::new(SessionView::default()));
+            let (reply, opened) = oneshot::channel();
+            let (sender, done) = watch::channel(());
+            let (events, _) = broadcast::channel(events::BUFFER);
+            let weak_events = events.downgrade();
+            let handles = Arc::<Handles>::default();
+            let opening = Opening::new(deadline, reply);
+            let cache = Arc::new(Store::new(settings.cache_clock.clone(), settings.cache_bytes));
+            let context = TaskContext {
+                queue: queue.clone(),
+                view: view.clone(),
+                handles: handles.clone(),
+                cache: cache.clone(),
+            };
+            let session = Session::new(settings.clone(), context, events, opening, sender);
+            let (cache, caches, unfinished) = (Some(cache), AtomicUsize::new(0), Arc::default());
+            let shared = Shared {
+                queue,
+                view,
+                handles,
+                cache,
+                caches,
+                events: weak_events,
+                settings,
+                further: AtomicU64::new(0),
+                unfinished,
+                done,
+            };
+            let client = Self::of(Arc::new(shared), deadline);
+            client.runtime().spawn(session.run());
+            opened.await.unwrap_or_else(|_| Err(Error::closed(false)))?;
+            Ok(client)
+        })
     }
 
     /// Starts a client without a session.

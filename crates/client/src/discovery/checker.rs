@@ -8,6 +8,7 @@ use bramah_wire::registry::{
     CHECK_HOST, CHECK_PORT, CHECK_TLS, Check, Health, Instance, checks_path, instance_path, is_id,
     vouching_path,
 };
+use futures_util::future::BoxFuture;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
@@ -93,24 +94,27 @@ fn first_tick(check: &Check) -> Instant {
 }
 
 /// Checks each service from the time at which it has an instance that needs it.
-pub(super) async fn check_services(client: &Client) -> Result<(), Error> {
-    let mut follower = Follower::begin(ServiceWatch::begin(client.clone(), Scope::All, None).await?).await?;
-    let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<Arc<str>, AbortHandle>::new());
-    loop {
-        let snapshot = follower.snapshot();
-        let is_wanted = |service: &str| snapshot.instances(service).any(|one| one.needs_checker());
-        running.extract_if(.., |service, _| !is_wanted(service)).for_each(|(_, task)| task.abort());
-        for service in snapshot.services.keys().filter(|service| is_wanted(service)) {
-            running.entry(service.clone()).or_insert_with(|| {
-                let (client, service) = (client.clone(), service.clone());
-                tasks.spawn(async move { check_one_of_many(&client, &service).await })
-            });
+pub(super) fn check_services(client: &Client) -> BoxFuture<'_, Result<(), Error>> {
+    Box::pin(async move {
+        let mut follower =
+            Follower::begin(ServiceWatch::begin(client.clone(), Scope::All, None).await?).await?;
+        let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<Arc<str>, AbortHandle>::new());
+        loop {
+            let snapshot = follower.snapshot();
+            let is_wanted = |service: &str| snapshot.instances(service).any(|one| one.needs_checker());
+            running.extract_if(.., |service, _| !is_wanted(service)).for_each(|(_, task)| task.abort());
+            for service in snapshot.services.keys().filter(|service| is_wanted(service)) {
+                running.entry(service.clone()).or_insert_with(|| {
+                    let (client, service) = (client.clone(), service.clone());
+                    tasks.spawn(async move { check_one_of_many(&client, &service).await })
+                });
+            }
+            tokio::select! {
+                changed = follower.changed() => drop(changed.ok_or(Error::closed(false))?),
+                Some(ended) = tasks.join_next() => ended.unwrap_or(Ok(()))?,
+            }
         }
-        tokio::select! {
-            changed = follower.changed() => drop(changed.ok_or(Error::closed(false))?),
-            Some(ended) = tasks.join_next() => ended.unwrap_or(Ok(()))?,
-        }
-    }
+    })
 }
 
 /// A refusal that concerns one service must not end the checks of the others.
@@ -137,18 +141,22 @@ fn is_refusal(error: &Error) -> bool {
     )
 }
 
-pub(super) async fn check_all(client: &Client, service: &Arc<str>) -> Result<(), Error> {
-    loop {
-        let error = match check_under_lock(client, service).await {
-            Ok(()) => continue,
-            Err(error) => error,
-        };
-        if !error.is_retryable() && !matches!(error, Error::NodeDeleted { .. } | Error::LockNotHeld { .. }) {
-            return Err(error);
+pub(super) fn check_all<'a>(client: &'a Client, service: &'a Arc<str>) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        loop {
+            let error = match check_under_lock(client, service).await {
+                Ok(()) => continue,
+                Err(error) => error,
+            };
+            if !error.is_retryable()
+                && !matches!(error, Error::NodeDeleted { .. } | Error::LockNotHeld { .. })
+            {
+                return Err(error);
+            }
+            warn!(%service, %error, "the service cannot be checked from here now; trying again");
+            tokio::time::sleep(PAUSE).await;
         }
-        warn!(%service, %error, "the service cannot be checked from here now; trying again");
-        tokio::time::sleep(PAUSE).await;
-    }
+    })
 }
 
 /// The instances whose health the cell refuses to store.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tracing::{debug, warn};
@@ -43,19 +44,21 @@ impl Drop for Task {
 }
 
 impl Follower {
-    pub(super) async fn begin(mut watch: ServiceWatch) -> Result<Self, Error> {
-        let first = loop {
-            if let Some(first) = watch.next_snapshot().await? {
-                break first;
-            }
-        };
-        let (sender, snapshots) = watch::channel(first);
-        let (trouble_sender, trouble) = watch::channel(None);
-        let reads = Box::new(watch.counts());
-        let runtime = watch.runtime().clone();
-        let relist = Arc::<Notify>::default();
-        let handle = runtime.spawn(follow(watch, sender, trouble_sender, Arc::clone(&relist)));
-        Ok(Self { snapshots, trouble, task: Arc::new(Task { handle, relist, reads }), runtime })
+    pub(super) fn begin(mut watch: ServiceWatch) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let first = loop {
+                if let Some(first) = watch.next_snapshot().await? {
+                    break first;
+                }
+            };
+            let (sender, snapshots) = watch::channel(first);
+            let (trouble_sender, trouble) = watch::channel(None);
+            let reads = Box::new(watch.counts());
+            let runtime = watch.runtime().clone();
+            let relist = Arc::<Notify>::default();
+            let handle = runtime.spawn(follow(watch, sender, trouble_sender, Arc::clone(&relist)));
+            Ok(Self { snapshots, trouble, task: Arc::new(Task { handle, relist, reads }), runtime })
+        })
     }
 
     /// The newest snapshot.

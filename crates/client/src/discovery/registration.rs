@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bramah_wire::registry::{Check, Health, Instance};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
@@ -88,13 +89,19 @@ fn desired(instance: Instance) -> Result<DesiredInstance, Error> {
 }
 
 impl Registration {
-    pub(super) async fn begin(client: Client, path: String, instance: Instance) -> Result<Self, Error> {
-        let path: Arc<str> = path.into();
-        let (desired, receiver) = watch::channel(desired(instance)?);
-        let (task, state) =
-            Reconciler::begin(client.clone(), path.clone(), OnConflict::Yield, receiver).await?;
-        let task = Some(client.runtime().spawn(task));
-        Ok(Self { client, path, desired, state, task, checks: Mutex::default() })
+    pub(super) fn begin(
+        client: Client,
+        path: String,
+        instance: Instance,
+    ) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let path: Arc<str> = path.into();
+            let (desired, receiver) = watch::channel(desired(instance)?);
+            let (task, state) =
+                Reconciler::begin(client.clone(), path.clone(), OnConflict::Yield, receiver).await?;
+            let task = Some(client.runtime().spawn(task));
+            Ok(Self { client, path, desired, state, task, checks: Mutex::default() })
+        })
     }
 
     /// The current state.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -91,17 +92,22 @@ impl Client {
         path: impl Into<String>,
         contents: impl Into<Bytes>,
     ) -> Result<EphemeralNode, Error> {
-        let (client, path) = (self.clone(), Arc::from(path.into()));
-        let first = DesiredFile { value: (), contents: contents.into(), must_replace: false, ended: false };
-        let (desired, receiver) = watch::channel(first);
-        let (task, state) =
-            Reconciler::begin(self.clone(), Arc::clone(&path), OnConflict::Recreate, receiver).await?;
-        let task = Some(client.runtime().spawn(task));
-        Ok(EphemeralNode { client, path, desired, state, task })
+        EphemeralNode::begin(self.clone(), Arc::from(path.into()), contents.into()).await
     }
 }
 
 impl EphemeralNode {
+    fn begin(client: Client, path: Arc<str>, contents: Bytes) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let first = DesiredFile { value: (), contents, must_replace: false, ended: false };
+            let (desired, receiver) = watch::channel(first);
+            let (task, state) =
+                Reconciler::begin(client.clone(), Arc::clone(&path), OnConflict::Recreate, receiver).await?;
+            let task = Some(client.runtime().spawn(task));
+            Ok(EphemeralNode { client, path, desired, state, task })
+        })
+    }
+
     /// The path of the file.
     #[must_use]
     pub fn path(&self) -> &str {

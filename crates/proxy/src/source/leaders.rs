@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bramah_client::{Client, Elected, Election, Error};
 use bramah_routes::{Backend, Table, host_and_port};
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -81,16 +82,23 @@ pub struct StrictLeader(Leaders);
 impl StrictLeader {
     /// Follows the election at this path. The clock must never stand still or go back.
     pub async fn follow(client: Client, path: &str, clock: fn() -> Duration) -> Self {
-        let mut leaders = Leaders {
-            client,
-            knowledge: Knowledge::default(),
-            is_strict: true,
-            clock,
-            confirmations: Confirmations::default(),
-            tasks: BTreeMap::new(),
-        };
-        leaders.adopt(Arc::new(Table::single(Backend::Leader(path.to_owned()))), None).await;
-        StrictLeader(leaders)
+        Self::following(client, path.to_owned(), clock).await
+    }
+
+    /// Boxed, so that only this crate compiles it.
+    fn following(client: Client, path: String, clock: fn() -> Duration) -> BoxFuture<'static, Self> {
+        Box::pin(async move {
+            let mut leaders = Leaders {
+                client,
+                knowledge: Knowledge::default(),
+                is_strict: true,
+                clock,
+                confirmations: Confirmations::default(),
+                tasks: BTreeMap::new(),
+            };
+            leaders.adopt(Arc::new(Table::single(Backend::Leader(path))), None).await;
+            StrictLeader(leaders)
+        })
     }
 
     /// The sequencer of the leader to which the proxy would forward now.

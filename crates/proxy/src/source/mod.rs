@@ -14,6 +14,7 @@ use std::time::Duration;
 use bramah_client::ClientBuilder;
 use bramah_client::discovery::Snapshot;
 use bramah_routes::{Backend, Table};
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -72,64 +73,75 @@ impl Source {
         wanted: Wanted,
         options: SourceOptions,
     ) -> Result<Source, SourceError> {
-        let SourceOptions { state, strict, all_services } = options;
-        let state_file = state.as_ref().map(|folder| folder.join(wanted.file_name()));
-        let (file, asked) = (state_file.clone(), wanted.clone());
-        let loading =
-            tokio::task::spawn_blocking(move || file.map(|file| load(&file, &asked, strict)).transpose());
-        let unusable = |error: std::io::Error| SourceError::State {
-            path: state.unwrap_or_default(),
-            problem: error.to_string(),
-        };
-        let saved = loading.await.map_err(std::io::Error::from).flatten().map_err(unusable)?.flatten();
-        let (has_saved, saves) = (saved.is_some(), state_file.is_some());
-        let (first, cell, age) = saved.unwrap_or_default();
-        let ((knowledge, known), (compiled, catalogs)) =
-            (watch::channel(Arc::new(first)), watch::channel(Arc::default()));
-        tokio::spawn(registry::follow(
-            known.clone(),
-            Compiler::default(),
-            ResolvedNames::new(),
-            registry::look_up,
-            compiled,
-        ));
-        let (progress, told) = watch::channel(Progress::default());
-        progress.send_modify(|progress| progress.cell = cell);
-        let (condition, has_table) = (Arc::<Condition>::default(), matches!(wanted, Wanted::Routes(_)));
-        let following = Following {
-            builder,
-            wanted,
-            is_strict: strict,
-            all_services,
-            state_file,
-            knowledge: Arc::new(knowledge),
-            confirmations: Default::default(),
-            condition: Arc::clone(&condition),
-            progress,
-        };
-        let task = Some(AbortOnDropHandle::new(tokio::spawn(following.run(age))));
-        let mut source = Source { catalogs, condition, has_table, known, progress: told, task };
-        let answered = async {
-            source.progress.wait_for(|it| it.is_live || it.refusal.is_some()).await.ok()?.refusal.clone()
-        };
-        if has_saved {
-            if tokio::time::timeout(CELL_FIRST, answered).await.is_err() {
-                tracing::warn!(
-                    age_seconds = age.as_secs(),
-                    "the cell has not answered yet, so the proxy starts from its state folder"
-                );
+        Self::follow_cell(builder, wanted, options).await
+    }
+
+    /// Boxed, so that only this crate compiles it.
+    fn follow_cell(
+        builder: ClientBuilder,
+        wanted: Wanted,
+        options: SourceOptions,
+    ) -> BoxFuture<'static, Result<Source, SourceError>> {
+        Box::pin(async move {
+            let SourceOptions { state, strict, all_services } = options;
+            let state_file = state.as_ref().map(|folder| folder.join(wanted.file_name()));
+            let (file, asked) = (state_file.clone(), wanted.clone());
+            let loading =
+                tokio::task::spawn_blocking(move || file.map(|file| load(&file, &asked, strict)).transpose());
+            let unusable = |error: std::io::Error| SourceError::State {
+                path: state.unwrap_or_default(),
+                problem: error.to_string(),
+            };
+            let saved = loading.await.map_err(std::io::Error::from).flatten().map_err(unusable)?.flatten();
+            let (has_saved, saves) = (saved.is_some(), state_file.is_some());
+            let (first, cell, age) = saved.unwrap_or_default();
+            let ((knowledge, known), (compiled, catalogs)) =
+                (watch::channel(Arc::new(first)), watch::channel(Arc::default()));
+            tokio::spawn(registry::follow(
+                known.clone(),
+                Compiler::default(),
+                ResolvedNames::new(),
+                registry::look_up,
+                compiled,
+            ));
+            let (progress, told) = watch::channel(Progress::default());
+            progress.send_modify(|progress| progress.cell = cell);
+            let (condition, has_table) = (Arc::<Condition>::default(), matches!(wanted, Wanted::Routes(_)));
+            let following = Following {
+                builder,
+                wanted,
+                is_strict: strict,
+                all_services,
+                state_file,
+                knowledge: Arc::new(knowledge),
+                confirmations: Default::default(),
+                condition: Arc::clone(&condition),
+                progress,
+            };
+            let task = Some(AbortOnDropHandle::new(tokio::spawn(following.run(age))));
+            let mut source = Source { catalogs, condition, has_table, known, progress: told, task };
+            let answered = async {
+                source.progress.wait_for(|it| it.is_live || it.refusal.is_some()).await.ok()?.refusal.clone()
+            };
+            if has_saved {
+                if tokio::time::timeout(CELL_FIRST, answered).await.is_err() {
+                    tracing::warn!(
+                        age_seconds = age.as_secs(),
+                        "the cell has not answered yet, so the proxy starts from its state folder"
+                    );
+                }
+            } else if let Some(refusal) = answered.await {
+                source.close().await;
+                return Err(refusal);
             }
-        } else if let Some(refusal) = answered.await {
-            source.close().await;
-            return Err(refusal);
-        }
-        // The task that makes the catalogs lives as long as the source.
-        let _ = source.catalogs.wait_for(|catalog| !catalog.table.routes().is_empty()).await;
-        if saves && !has_saved {
-            // A proxy that has said that it runs must be able to start again.
-            let _ = tokio::time::timeout(CELL_FIRST, source.progress.wait_for(|it| it.has_saved)).await;
-        }
-        Ok(source)
+            // The task that makes the catalogs lives as long as the source.
+            let _ = source.catalogs.wait_for(|catalog| !catalog.table.routes().is_empty()).await;
+            if saves && !has_saved {
+                // A proxy that has said that it runs must be able to start again.
+                let _ = tokio::time::timeout(CELL_FIRST, source.progress.wait_for(|it| it.has_saved)).await;
+            }
+            Ok(source)
+        })
     }
 
     pub(crate) fn catalogs(&self) -> watch::Receiver<Arc<Catalog>> {

@@ -9,6 +9,7 @@ use bramah_wire::pool::Pool;
 use bramah_wire::v1;
 use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -140,36 +141,44 @@ impl Client {
         let slot = self.cells.slot(cell);
         match slot.session(known) {
             Some(shared) => Ok(shared),
-            None => Box::pin(self.runtime().run(self.fill(&slot, known, until))).await,
+            None => self.runtime().run(self.fill(&slot, known, until)).await,
         }
     }
 
-    async fn fill(&self, slot: &Slot, cell: &KnownCell, until: Instant) -> Result<Arc<Shared>, Error> {
-        let KnownCell { name, history, addresses } = cell;
-        let _turn = timeout_at(until, slot.connecting.lock()).await.map_err(|_| silent(name))?;
-        if let Some(shared) = slot.session(cell) {
-            return Ok(shared);
-        }
-        let (shared, map) = self.connect_to(name, addresses, until).await?;
-        if map.history != *history {
-            return Err(unavailable(format!(
-                "the cell {name} was restored or founded again since it was added: make sure that the old one has \
+    fn fill<'a>(
+        &'a self,
+        slot: &'a Slot,
+        cell: &'a KnownCell,
+        until: Instant,
+    ) -> BoxFuture<'a, Result<Arc<Shared>, Error>> {
+        Box::pin(async move {
+            let KnownCell { name, history, addresses } = cell;
+            let _turn = timeout_at(until, slot.connecting.lock()).await.map_err(|_| silent(name))?;
+            if let Some(shared) = slot.session(cell) {
+                return Ok(shared);
+            }
+            let (shared, map) = self.connect_to(name, addresses, until).await?;
+            if map.history != *history {
+                return Err(unavailable(format!(
+                    "the cell {name} was restored or founded again since it was added: make sure that the old one has \
                  stopped, and repeat `bramah cell add {name}`"
-            )));
-        }
-        let mut known = self.cells.known.lock();
-        if known.is_closed {
-            return Err(Error::closed(false));
-        }
-        known.opened.retain(|session| session.strong_count() > 0);
-        known.opened.push(Arc::downgrade(&shared));
-        Arc::make_mut(&mut known.maps).insert(name.clone(), Arc::new(map));
-        *slot.session.lock() = Some((cell.clone(), shared.clone()));
-        if shared.cache.is_some() {
-            let following = follow_moves(Arc::downgrade(&self.cells), Arc::downgrade(&shared), cell.clone());
-            self.runtime().spawn(async move { _ = following.await });
-        }
-        Ok(shared)
+                )));
+            }
+            let mut known = self.cells.known.lock();
+            if known.is_closed {
+                return Err(Error::closed(false));
+            }
+            known.opened.retain(|session| session.strong_count() > 0);
+            known.opened.push(Arc::downgrade(&shared));
+            Arc::make_mut(&mut known.maps).insert(name.clone(), Arc::new(map));
+            *slot.session.lock() = Some((cell.clone(), shared.clone()));
+            if shared.cache.is_some() {
+                let following =
+                    follow_moves(Arc::downgrade(&self.cells), Arc::downgrade(&shared), cell.clone());
+                self.runtime().spawn(async move { _ = following.await });
+            }
+            Ok(shared)
+        })
     }
 
     /// Connects to another cell with the settings of this client, and checks its name.
