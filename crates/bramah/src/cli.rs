@@ -63,7 +63,7 @@ The client retries automatically, and a retried command never takes effect twice
 
 /// A coordination service: replicated files, directories, counters and locks that survive the loss of machines.
 #[derive(Debug, Parser)]
-#[command(name = "bramah", version, after_help = EXIT_CODES, propagate_version = true)]
+#[command(name = "bramah", version = env!("VERSION_AND_COMMIT"), after_help = EXIT_CODES, propagate_version = true)]
 pub struct Cli {
     /// Flags of every command.
     #[command(flatten)]

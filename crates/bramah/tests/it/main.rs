@@ -34,3 +34,4 @@ mod tls;
 mod top;
 mod traces;
 mod typing;
+mod version;

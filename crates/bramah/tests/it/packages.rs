@@ -277,3 +277,10 @@ fn each_command_has_a_man_page() {
         assert!(server.contains(&setting.variable()), "{} is missing", setting.key);
     }
 }
+
+/// Otherwise `pip install --upgrade` would keep the older client.
+#[test]
+fn the_python_client_has_the_version_of_the_program() {
+    let version = concat!("\nversion = \"", env!("CARGO_PKG_VERSION"), "\"\n");
+    assert!(text("clients/python/pyproject.toml").contains(version), "it needs{version}");
+}
