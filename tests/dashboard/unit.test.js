@@ -3,13 +3,13 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { applyEdit, editable } from "../../crates/server/dashboard/files/contents.js";
-import { level } from "../../crates/server/dashboard/keyspace/levels.js";
-import { indent } from "../../crates/server/dashboard/lib/json.js";
-import { link, parseLink } from "../../crates/server/dashboard/lib/paths.js";
-import { scan } from "../../crates/server/dashboard/lib/scan.js";
-import { findings } from "../../crates/server/dashboard/overview/findings.js";
-import { periods, stretches, timeline } from "../../crates/server/dashboard/overview/timeline.js";
+import { applyEdit, editable } from "../../crates/server-http/dashboard/files/contents.js";
+import { level } from "../../crates/server-http/dashboard/keyspace/levels.js";
+import { indent } from "../../crates/server-http/dashboard/lib/json.js";
+import { link, parseLink } from "../../crates/server-http/dashboard/lib/paths.js";
+import { scan } from "../../crates/server-http/dashboard/lib/scan.js";
+import { findings } from "../../crates/server-http/dashboard/overview/findings.js";
+import { periods, stretches, timeline } from "../../crates/server-http/dashboard/overview/timeline.js";
 
 /** @param {number} second @param {number | null} leader @param {number[]} up */
 const sample = (second, leader, up, write_p99_us = 1) => ({
@@ -20,13 +20,13 @@ const sample = (second, leader, up, write_p99_us = 1) => ({
 test("the vendored library is the published one", () => {
   const read = (/** @type {string} */ path) => readFileSync(new URL(path, import.meta.url));
   const published = read("node_modules/htm/preact/standalone.module.js");
-  assert(read("../../crates/server/dashboard/vendor/preact.js").equals(published));
+  assert(read("../../crates/server-http/dashboard/vendor/preact.js").equals(published));
 });
 
 test("waiting reads leave connections for the status", async (t) => {
   Object.assign(globalThis, { location: { origin: "", pathname: "/" } });
   const fetch = t.mock.method(globalThis, "fetch", async () => new Response("{}"));
-  const { read, readStatus } = await import("../../crates/server/dashboard/lib/api.js");
+  const { read, readStatus } = await import("../../crates/server-http/dashboard/lib/api.js");
   await Promise.all([...Array.from({ length: 10 }, () => read("nodes", "/")), readStatus()]);
   assert.equal(fetch.mock.calls[4]?.arguments[0], "/v1/status");
 });

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::processes::Process;
+use crate::processes::{Process, lock};
 
 /// What to do if a check was left out.
 pub(crate) const NOT_INSTALLED: &str = "the checks of the dashboard need Node.js 20.19 or newer with npm";
@@ -16,11 +17,16 @@ const OLDEST_NODE: (u32, u32) = (20, 19);
 /// The longest script takes about a minute.
 const LIMIT: Duration = Duration::from_secs(15 * 60);
 
-/// What the linter, the type check, the unit tests and the tests in a browser find; `None` without Node.js.
-pub(crate) fn problems(root: &Path, program: &Path, in_browser: bool) -> Result<Option<Vec<String>>> {
-    let scripts: Vec<&str> =
-        ["lint", "types", "unit"].into_iter().chain(in_browser.then_some("browser")).collect();
-    has_node().then(|| run_scripts(root, program, &scripts)).transpose()
+/// The scripts that need no browser.
+pub(crate) const WITHOUT_BROWSER: &[&str] = &["lint", "types", "unit"];
+pub(crate) const IN_BROWSER: &[&str] = &["browser"];
+
+/// What these scripts find; `None` without Node.js.
+pub(crate) fn problems(root: &Path, program: &Path, scripts: &[&str]) -> Result<Option<Vec<String>>> {
+    // Each run installs the packages anew.
+    static TURN: Mutex<()> = Mutex::new(());
+    let _turn = lock(&TURN);
+    has_node().then(|| run_scripts(root, program, scripts)).transpose()
 }
 
 pub(crate) fn has_browser() -> bool {

@@ -14,7 +14,7 @@ use crate::processes::Process;
 use crate::workspace;
 
 /// What to do if a check was left out.
-pub(crate) const NOT_INSTALLED: &str = "needs `go` 1.26 or newer";
+pub const NOT_INSTALLED: &str = "needs `go` 1.26 or newer";
 
 /// Kubernetes takes a quarter of an hour on two cores that do nothing else.
 const BUILD_WITHIN: Duration = Duration::from_secs(2 * 60 * 60);
@@ -78,13 +78,13 @@ const KUBERNETES: Release = Release {
 };
 
 /// The folder with `etcd`, `etcdctl` and `etcdutl`.
-pub(crate) fn etcd(root: &Path) -> Result<PathBuf> {
+pub fn etcd(root: &Path) -> Result<PathBuf> {
     ETCD.install(root)
 }
 
 /// The folder with `kube-apiserver`, `kube-controller-manager`, `kube-scheduler` and `kubectl`. They are built
 /// unless `$BRAMAH_KUBERNETES` names such a folder.
-pub(crate) fn kubernetes(root: &Path) -> Result<PathBuf> {
+pub fn kubernetes(root: &Path) -> Result<PathBuf> {
     let Some(folder) = env::var_os("BRAMAH_KUBERNETES").filter(|folder| !folder.is_empty()) else {
         return KUBERNETES.install(root);
     };
@@ -96,42 +96,42 @@ pub(crate) fn kubernetes(root: &Path) -> Result<PathBuf> {
 }
 
 /// The folder with `etcd-3.5` and `etcd-3.6`.
-pub(crate) fn older_etcds(root: &Path) -> Result<PathBuf> {
+pub fn older_etcds(root: &Path) -> Result<PathBuf> {
     let [first, second] = &OLDER_ETCDS;
     first.install(root).and_then(|_| second.install(root))
 }
 
 /// The folder with `kine`.
-pub(crate) fn kine(root: &Path) -> Result<PathBuf> {
+pub fn kine(root: &Path) -> Result<PathBuf> {
     KINE.install(root)
 }
 
 /// A module of ours in which the packages of Vitess can be tested.
-pub(crate) fn vitess_module(root: &Path) -> Result<PathBuf> {
+pub fn vitess_module(root: &Path) -> Result<PathBuf> {
     VITESS.module(&cache(root)?)
 }
 
 /// The folder with `kwok`.
-pub(crate) fn kwok(root: &Path) -> Result<PathBuf> {
+pub fn kwok(root: &Path) -> Result<PathBuf> {
     KWOK.install(root)
 }
 
 /// A module of ours in which the packages of Kubernetes can be built and tested.
-pub(crate) fn kubernetes_module(root: &Path) -> Result<PathBuf> {
+pub fn kubernetes_module(root: &Path) -> Result<PathBuf> {
     KUBERNETES.module(&cache(root)?)
 }
 
 /// The sources of kwok, which include the descriptions of what simulated nodes and pods do.
-pub(crate) fn kwok_sources(root: &Path) -> Result<PathBuf> {
+pub fn kwok_sources(root: &Path) -> Result<PathBuf> {
     download(&cache(root)?, &format!("sigs.k8s.io/kwok@{}", KWOK.version), "Dir")
 }
 
-pub(crate) fn has_go() -> bool {
+pub fn has_go() -> bool {
     Command::new("go").arg("version").output().is_ok_and(|output| output.status.success())
 }
 
 /// The folder for what is downloaded and built: `$BRAMAH_PEERS`, or one in the cache of the user.
-pub(crate) fn cache(root: &Path) -> Result<PathBuf> {
+pub fn cache(root: &Path) -> Result<PathBuf> {
     let set = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let of_user = set("XDG_CACHE_HOME").or_else(|| Some(set("HOME")?.join(".cache")));
     let folder = match set("BRAMAH_PEERS").or_else(|| Some(of_user?.join("bramah").join("peers"))) {
@@ -208,7 +208,7 @@ fn siblings(manifest: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Downloads a module, and returns one of its paths: `Dir` or `GoMod`.
-pub(crate) fn download(folder: &Path, module: &str, path: &str) -> Result<PathBuf> {
+pub fn download(folder: &Path, module: &str, path: &str) -> Result<PathBuf> {
     let mut command = Command::new("go");
     command.current_dir(folder).args(["mod", "download", "-json", module]).stderr(Stdio::inherit());
     let output = command.output().context("cannot start go")?;
@@ -219,7 +219,7 @@ pub(crate) fn download(folder: &Path, module: &str, path: &str) -> Result<PathBu
 }
 
 /// Runs `go` in a folder.
-pub(crate) fn go(folder: &Path, arguments: &[&str]) -> Result<()> {
+pub fn go(folder: &Path, arguments: &[&str]) -> Result<()> {
     let mut command = Command::new("go");
     // Standard output is only for results.
     command.current_dir(folder).args(arguments).stdin(Stdio::null()).stdout(stderr());

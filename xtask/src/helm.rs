@@ -11,13 +11,13 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, ensure};
 use lexopt::Arg::Long;
 
-pub(crate) use self::manifest::MANIFEST;
+pub use self::manifest::MANIFEST;
 use self::program::Helm;
-pub(crate) use self::program::{CHART, NOT_INSTALLED};
-pub(crate) use self::values::examples;
+pub use self::program::{CHART, NOT_INSTALLED};
+pub use self::values::examples;
 use crate::{processes, workspace};
 
-pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
+pub fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     let mut write = false;
     while let Some(argument) = arguments.next()? {
         match argument {
@@ -43,7 +43,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
 }
 
 /// What is wrong with the chart or the manifest; `None` without `helm`.
-pub(crate) fn problems(root: &Path) -> Result<Option<Vec<String>>> {
+pub fn problems(root: &Path) -> Result<Option<Vec<String>>> {
     let Some(helm) = Helm::find(root)? else { return Ok(None) };
     let mut checks = values::checks(root, &helm);
     checks.push(manifest::generate(&helm).and_then(|generated| {

@@ -2,9 +2,6 @@
 //!
 //! `promtool` loads the rules as Prometheus does, and evaluates them over the examples in `alerts-test.yml`.
 
-mod prometheus;
-mod live;
-
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
@@ -13,7 +10,7 @@ use anyhow::{Result, ensure};
 use lexopt::Arg::Long;
 
 use crate::processes::{self, Process};
-use crate::workspace;
+use crate::{trials, workspace};
 
 /// What to do if `promtool` is missing.
 pub(crate) const NOT_INSTALLED: &str =
@@ -38,19 +35,20 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     }
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
-    let Some(mut problems) = problems(&root)? else {
+    let Some(problems) = problems(&root)? else {
         ensure!(program.is_none(), NOT_INSTALLED);
         println!("monitoring: left out: {NOT_INSTALLED}");
         return Ok(ExitCode::SUCCESS);
     };
-    if let Some(program) = program {
-        problems.extend(live::problems(&root, &program)?);
-    }
     for problem in &problems {
         println!("{problem}");
     }
     println!("monitoring: {} problems", problems.len());
-    Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    match program {
+        _ if !problems.is_empty() => Ok(ExitCode::FAILURE),
+        Some(program) => trials::replace_this(["monitoring".into(), program.into()]),
+        None => Ok(ExitCode::SUCCESS),
+    }
 }
 
 /// What is wrong with the files; `None` without `promtool`. It prints the details itself.

@@ -14,7 +14,7 @@ const PORTS: Range<u16> = 61_000..65_000;
 const MOST_CLAIMS: usize = 256;
 
 /// An address on loopback that stays free until a server binds it, and while that server is down.
-pub(crate) fn free_address() -> Result<String> {
+pub fn free_address() -> Result<String> {
     // A UDP socket with the same port on another loopback address keeps later calls and other runs from choosing it.
     static CLAIMS: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
     let claim = |port: u16| {
@@ -30,7 +30,7 @@ pub(crate) fn free_address() -> Result<String> {
     Ok(format!("127.0.0.1:{port}"))
 }
 
-pub(crate) fn free_addresses(count: usize) -> Result<Vec<String>> {
+pub fn free_addresses(count: usize) -> Result<Vec<String>> {
     (0..count).map(|_| free_address()).collect()
 }
 

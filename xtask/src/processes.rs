@@ -27,7 +27,7 @@ struct RunningProcesses {
 }
 
 /// From now on, SIGINT, SIGTERM and SIGHUP end all processes that were started here, and then this one.
-pub(crate) fn end_all_on_signal() -> Result<()> {
+pub fn end_all_on_signal() -> Result<()> {
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP]).context("cannot listen for signals")?;
     thread::spawn(move || {
         if let Some(signal) = signals.forever().next() {
@@ -48,7 +48,7 @@ pub(crate) fn end_all_on_signal() -> Result<()> {
 
 /// A running process. Dropping it kills it and its descendants with SIGKILL, and waits until it has ended.
 #[derive(Debug)]
-pub(crate) struct Process {
+pub struct Process {
     child: Arc<Mutex<Child>>,
     pid: u32,
 }
@@ -56,7 +56,7 @@ pub(crate) struct Process {
 impl Process {
     /// Starts `command` without input, and writes its standard error to `log`. Its standard output goes
     /// there, too, unless it is a pipe.
-    pub(crate) fn start(mut command: Command, log: &Path, stdout: Output) -> Result<Self> {
+    pub fn start(mut command: Command, log: &Path, stdout: Output) -> Result<Self> {
         let file = File::options().create(true).append(true).open(log);
         let file = file.with_context(|| format!("cannot write {}", log.display()))?;
         command.stdin(Stdio::null());
@@ -69,7 +69,7 @@ impl Process {
     }
 
     /// Starts a command whose input and outputs are already set.
-    pub(crate) fn spawn(mut command: Command) -> Result<Self> {
+    pub fn spawn(mut command: Command) -> Result<Self> {
         // A separate process group, so that its descendants can be ended with it.
         command.process_group(0);
         // Spawned under the lock, so that the thread for signals either knows the process, or prevents its
@@ -85,33 +85,33 @@ impl Process {
         Ok(Process { child, pid })
     }
 
-    pub(crate) fn pid(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.pid
     }
 
     /// The pipe of its standard output, which can be taken once.
-    pub(crate) fn take_stdout(&self) -> Option<std::process::ChildStdout> {
+    pub fn take_stdout(&self) -> Option<std::process::ChildStdout> {
         lock(&self.child).stdout.take()
     }
 
     /// Whether it has not ended.
-    pub(crate) fn is_alive(&self) -> io::Result<bool> {
+    pub fn is_alive(&self) -> io::Result<bool> {
         Ok(self.succeeded()?.is_none())
     }
 
     /// Kills it with SIGKILL, and waits until it has ended.
-    pub(crate) fn kill(self) {
+    pub fn kill(self) {
         drop(self);
     }
 
     /// Asks it to end with SIGTERM.
-    pub(crate) fn terminate(&self) -> Result<()> {
+    pub fn terminate(&self) -> Result<()> {
         let pid = Pid::from_child(&lock(&self.child));
         kill_process_group(pid, Signal::TERM).context("cannot terminate the process")
     }
 
     /// Suspends it with SIGSTOP.
-    pub(crate) fn suspend(&self) -> Result<()> {
+    pub fn suspend(&self) -> Result<()> {
         let pid = Pid::from_child(&lock(&self.child));
         kill_process_group(pid, Signal::STOP).context("cannot suspend the process")
     }
@@ -123,12 +123,12 @@ impl Process {
     }
 
     /// Whether it succeeded; `None` while it is running.
-    pub(crate) fn succeeded(&self) -> io::Result<Option<bool>> {
+    pub fn succeeded(&self) -> io::Result<Option<bool>> {
         Ok(lock(&self.child).try_wait()?.map(|status| status.success()))
     }
 
     /// Waits until it ends by itself, and returns whether it succeeded.
-    pub(crate) fn wait(&self, limit: Duration) -> Result<bool> {
+    pub fn wait(&self, limit: Duration) -> Result<bool> {
         let ends = Instant::now() + limit;
         loop {
             if let Some(succeeded) = self.succeeded()? {
@@ -144,7 +144,7 @@ impl Process {
 
 /// Runs a command to its end, and returns its output. Its standard error goes to `log`, and is part of the
 /// error.
-pub(crate) fn output(command: Command, log: &Path, limit: Duration) -> Result<String> {
+pub fn output(command: Command, log: &Path, limit: Duration) -> Result<String> {
     let process = Process::start(command, log, Output::Pipe)?;
     let mut stdout = process.take_stdout().context("the output is not a pipe")?;
     // The output is read at the same time, because the process would block on a full pipe.
@@ -186,7 +186,7 @@ impl Drop for Process {
 
 /// Where the standard output of a process goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Output {
+pub enum Output {
     Log,
     Pipe,
 }
@@ -208,7 +208,7 @@ fn end_group(group: u32) {
 }
 
 /// Ignores poisoning, because processes must end even after a panic in another thread.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

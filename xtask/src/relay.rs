@@ -15,7 +15,7 @@ use crate::processes::lock;
 const IN_TRANSIT: usize = 1024;
 
 #[derive(Default)]
-pub(crate) struct Relay {
+pub struct Relay {
     state: Arc<Mutex<State>>,
     addresses: Vec<String>,
 }
@@ -30,12 +30,12 @@ struct State {
 
 impl Relay {
     /// A relay that adds this delay in each direction.
-    pub(crate) fn with_delay(delay: Duration) -> Self {
+    pub fn with_delay(delay: Duration) -> Self {
         Relay { state: Arc::new(Mutex::new(State { delay, ..State::default() })), addresses: Vec::new() }
     }
 
     /// Returns a new address that leads to `replica`.
-    pub(crate) fn forward_to(&mut self, replica: &str) -> Result<String> {
+    pub fn forward_to(&mut self, replica: &str) -> Result<String> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let address = listener.local_addr()?.to_string();
         let (state, replica) = (Arc::clone(&self.state), replica.to_owned());
@@ -55,7 +55,7 @@ impl Relay {
     }
 
     /// Breaks all connections. New ones work normally.
-    pub(crate) fn reset(&self) {
+    pub fn reset(&self) {
         let mut state = lock(&self.state);
         for client in state.clients.drain(..).filter_map(|client| client.upgrade()) {
             let _ = client.shutdown(Shutdown::Both);

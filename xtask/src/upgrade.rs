@@ -11,7 +11,7 @@ use lexopt::ValueExt;
 
 use crate::processes::{self, Process, lock};
 use crate::suite::tally::Missing;
-use crate::{test_programs, workspace};
+use crate::{shared_build, workspace};
 
 /// The commit of the last release, which must be updated with each release. The APIs of the Go and Python clients are
 /// compared with it too.
@@ -37,7 +37,9 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         }
         None => build(&root, &commit)?,
     };
-    let mut test = test_programs::build(&root)?.program("bramah/it")?.command();
+    let mut test = shared_build::build(&root, &["build", "--package", "bramah", "--test", "it"])?
+        .program("bramah/it")?
+        .command();
     test.args(["real::upgrade", "--nocapture"]).env("BRAMAH_OLD_PROGRAM", program);
     Ok(if succeeds(test)? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -3,21 +3,27 @@
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
+use crate::processes::Process;
+
+/// Timeout for a build, including all dependencies.
+pub(crate) const BUILD_LIMIT: Duration = Duration::from_secs(60 * 60);
+
 /// The folder with the `Cargo.toml` of the workspace.
-pub(crate) fn root() -> Result<PathBuf> {
+pub fn root() -> Result<PathBuf> {
     // Cargo sets this variable for the programs that it runs. A path from compile time would be wrong in a
     // moved checkout.
     let package = env::var_os("CARGO_MANIFEST_DIR").context("run this program with `cargo xtask`")?;
-    let root = Path::new(&package).parent().context("the folder of the package xtask has no parent")?;
-    Ok(root.to_path_buf())
+    let root = Path::new(&package).ancestors().find(|folder| folder.join("Cargo.lock").exists());
+    Ok(root.context("the workspace has no Cargo.lock")?.to_path_buf())
 }
 
 /// A cargo command that runs in the root folder.
-pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
+pub fn cargo(root: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root).args(arguments);
     // Removes the variables that cargo set for this program: build scripts that depend on them would run
@@ -27,14 +33,26 @@ pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
             command.env_remove(name);
         }
     }
+    // The compiler is faster if its allocator asks for huge pages.
+    command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
     command
+}
+
+/// Builds a program of a package with an optimising profile, and returns its path.
+pub fn optimised(root: &Path, profile: &str, package: &str, program: &str) -> Result<PathBuf> {
+    eprintln!("xtask: building {program} with the profile `{profile}`");
+    let build = cargo(root, &["build", "--profile", profile, "--package", package, "--bin", program]);
+    if !Process::spawn(build)?.wait(BUILD_LIMIT)? {
+        bail!("{program} does not build (see above)");
+    }
+    Ok(target(root)?.join(profile).join(program))
 }
 
 /// The variables that cargo sets for the program that it runs begin with these texts.
 const OF_OURSELVES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
 /// The output of `cargo metadata` for these platforms, or for all if there are none.
-pub(crate) fn metadata(root: &Path, platforms: &[String], dependencies: bool) -> Result<Value> {
+pub fn metadata(root: &Path, platforms: &[String], dependencies: bool) -> Result<Value> {
     let mut command = cargo(root, &["metadata", "--format-version", "1"]);
     if dependencies {
         // The checks must apply to what is built, so an outdated lock file is an error, and is not updated.
@@ -53,7 +71,7 @@ pub(crate) fn metadata(root: &Path, platforms: &[String], dependencies: bool) ->
 }
 
 /// The folder for build results, in which xtask also installs programs and writes files.
-pub(crate) fn target(root: &Path) -> Result<PathBuf> {
+pub fn target(root: &Path) -> Result<PathBuf> {
     let metadata = metadata(root, &[], false)?;
     let target = metadata["target_directory"].as_str().context("cargo metadata reports no target folder")?;
     Ok(PathBuf::from(target))

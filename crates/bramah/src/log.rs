@@ -1,6 +1,7 @@
 //! The log of a process, on standard error: text for people, or one JSON object on each line.
 
 mod queue;
+mod targets;
 
 use std::fmt;
 use std::io::IsTerminal;
@@ -36,7 +37,7 @@ pub enum LogFormat {
 
 /// Starts logging to standard error what the filter `level` lets through.
 pub fn start(level: &str, format: LogFormat) -> Result<(), Failure> {
-    let filter = EnvFilter::try_new(level).map_err(|error| {
+    let filter = EnvFilter::try_new(targets::resolve(level)).map_err(|error| {
         Failure::usage(format!(
             "`log_level`: {level:?} is not a filter ({error}); write info, or info,openraft=warn"
         ))

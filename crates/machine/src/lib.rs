@@ -13,7 +13,7 @@
 //! listings and watches, and takes the steps that change a mount. Over HTTP, the replica redirects.
 //!
 //! A restored cell cannot know what it gave away later. It owns nothing (`state/fence.rs`) until its leader
-//! has asked the other cells (`server/mirrors/fence.rs`), or the operator has resumed it.
+//! has asked the other cells (`server-mirrors/fence.rs`), or the operator has resumed it.
 
 // Each module uses only modules above it. `cargo xtask tidy` checks this.
 mod version;

@@ -60,6 +60,9 @@ impl Drop for Followed {
     }
 }
 
+/// The task, and the lists that it sends.
+type Started = (Followed, watch::Receiver<Arc<Upstreams>>);
+
 impl Followed {
     /// Follows the registry. The first list has all instances with an IP address, and those whose host names
     /// resolve within 2 s. The others are added later.
@@ -68,10 +71,7 @@ impl Followed {
     }
 
     /// Boxed, so that only this crate compiles it.
-    fn starting(
-        follower: Follower,
-        mut chosen: Chosen,
-    ) -> BoxFuture<'static, (Followed, watch::Receiver<Arc<Upstreams>>)> {
+    fn starting(follower: Follower, mut chosen: Chosen) -> BoxFuture<'static, Started> {
         Box::pin(async move {
             let mut names = ResolvedNames::new();
             let named = chosen.names(&follower.snapshot());
@@ -100,9 +100,7 @@ impl Followed {
     }
 
     /// Boxed, so that only this crate compiles it.
-    fn resolving(
-        places: &[String],
-    ) -> BoxFuture<'_, Result<(Followed, watch::Receiver<Arc<Upstreams>>), NameError>> {
+    fn resolving(places: &[String]) -> BoxFuture<'_, Result<Started, NameError>> {
         Box::pin(async move {
             let mut names = ResolvedNames::new();
             let mut instances = BTreeMap::new();

@@ -2,42 +2,31 @@
 //!
 //! [`Server`] starts a replica. The consensus thread is separate from the front-end threads, so that client load
 //! cannot delay a heartbeat. The front ends use only the cell's public interface.
+//!
+//! This crate puts a replica together from the crates `bramah-server-*`. Those are unstable: use only the names that this one
+//! exports.
 
-mod process;
-mod identity;
-mod admission;
-mod backups;
-mod audit;
 mod traces;
 mod options;
-mod warnings;
-mod metrics;
-mod front;
-mod mirrors;
-mod grpc;
-mod overview;
-mod etcd;
-mod upkeep;
-mod http;
-mod port;
-mod relay;
 mod replica;
 #[doc(hidden)]
 pub mod internal;
 
-pub use audit::AuditOptions;
 #[cfg(feature = "s3")]
-pub use backups::S3Bucket;
-pub use backups::{
+pub use bramah_server_backups::S3Bucket;
+pub use bramah_server_backups::{
     BackupSchedule, BackupStore, BackupTarget, Deletion, Rebuilt, Span, Store, StoredBackup, StoredHistory,
     Verified,
 };
-pub use identity::authority::{Authority, AuthorityError, SignedCertificate};
-pub use identity::certificates::CertificateInfo;
-pub use identity::revocation::{REVOKED_TOKENS, TokenId, TokenInfo, revoke};
-pub use options::{EtcdOptions, PortTls, ServerOptions};
-pub use process::panics::report_panics;
-pub use relay::{CellProxy, CellProxyConfig};
+pub use bramah_server_etcd::EtcdOptions;
+pub use bramah_server_front::audit::AuditOptions;
+pub use bramah_server_front::encryption::PortTls;
+pub use bramah_server_front::identity::authority::{Authority, AuthorityError, SignedCertificate};
+pub use bramah_server_front::identity::certificates::CertificateInfo;
+pub use bramah_server_front::identity::revocation::{REVOKED_TOKENS, TokenId, TokenInfo, revoke};
+pub use bramah_server_front::process::panics::report_panics;
+pub use bramah_server_relay::{CellProxy, CellProxyConfig};
+pub use options::ServerOptions;
 pub use traces::TraceOptions;
 
 /// A certificate and its key, in PEM files.
@@ -45,7 +34,9 @@ pub use bramah_wire::tls::CertificateFiles;
 /// TLS settings for connections to a cell.
 pub use bramah_wire::tls::ConnectSettings;
 
-pub use identity::principals::{KeyFileError, MIN_TOKEN_KEY_BYTES, TokenError, TokenKey};
+pub use bramah_server_front::identity::principals::{
+    KeyFileError, MIN_TOKEN_KEY_BYTES, TokenError, TokenKey,
+};
 
 /// Reads and writes backup files.
 pub use bramah_cell::backup;
@@ -56,7 +47,7 @@ pub use bramah_cell::{LogOptions, Member, ReplicaId, StartError, Tuning};
 pub use replica::TestCell;
 pub use replica::{InPlace, Server, ServerConfig, probe};
 
-pub use front::dns_directory::dns_instance;
+pub use bramah_server_front::dns_directory::dns_instance;
 
 /// Node paths.
 pub use bramah_machine::{InvalidPath, Path};

@@ -91,9 +91,13 @@ mod tests {
     /// How long something really takes is measured by other threads.
     #[test]
     fn other_threads_keep_the_real_clock() {
-        begin();
         let real = || SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
-        let (here, there) = (real(), thread::spawn(real).join().expect("no panic"));
+        // Not on this thread, on which the test harness measures how long the test takes.
+        let storm = thread::spawn(move || {
+            begin();
+            (real(), thread::spawn(real).join().expect("no panic"))
+        });
+        let (here, there) = storm.join().expect("no panic");
         assert_eq!(here.as_secs(), 1_800_000_000);
         assert_ne!(there.as_secs(), here.as_secs());
     }

@@ -9,7 +9,7 @@ def pytest_runtest_logreport(report):
         reason = report.longrepr[2].removeprefix("Skipped").strip(": ")
         line = f"SKIP {name}: the suite skips it" + (f": {reason}" if reason else "")
     elif report.when == "call":
-        line = f"PASS {name}"
+        line = f"PASS {name}\nTIME {report.duration:.3f} {name}"
     else:
         return
     with open("verdicts.txt", "a", encoding="utf-8") as verdicts:

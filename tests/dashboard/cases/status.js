@@ -1,6 +1,6 @@
 // What the overview and the page of a replica make of warnings. The tests add those to the real status.
 
-/** @import { Status } from "../../../crates/server/dashboard/types.js" */
+/** @import { Status } from "../../../crates/server-http/dashboard/types.js" */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { cell, open, sees } from "../support/browser.js";

@@ -51,6 +51,11 @@ pub(super) fn lint(setting: &Setting, tally: &mut Tally) -> Result<()> {
         }),
     );
     tally.check("lint", succeed(setting, "vet", tool(setting, "go", &["vet", "./..."])?).map(drop));
+    Ok(())
+}
+
+pub(super) fn analyse(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    module(setting)?;
     checks::compare_api(setting, tally, "go", |released| apidiff(setting, released))?;
     let advice =
         "staticcheck is not on the PATH; `go install honnef.co/go/tools/cmd/staticcheck@latest` installs it";
@@ -95,6 +100,9 @@ fn count(output: &str, tally: &mut Tally) {
         let name = format!("{}{} {test}", field("Package"), field("ImportPath"));
         let text = printed.entry(name.clone()).or_default();
         text.push_str(field("Output"));
+        if let Some(seconds) = event["Elapsed"].as_f64().filter(|_| !test.is_empty() && !test.contains('/')) {
+            tally.times.push((test.to_owned(), seconds));
+        }
         match field("Action") {
             "pass" if !test.is_empty() && !test.contains('/') => tally.passed += 1,
             "skip" if !test.is_empty() => tally.left_out.push(format!("{name}:\n{}", last_lines(text))),
@@ -155,7 +163,7 @@ mod tests {
         let output = r#"go: downloading something
             {"Action":"pass","Package":"a","Test":"TestGood/case"}
             {"Action":"output","Package":"a","Test":"TestBad","Output":"got 2\n"}
-            {"Action":"pass","Package":"a","Test":"TestGood"}
+            {"Action":"pass","Package":"a","Test":"TestGood","Elapsed":11.5}
             {"Action":"fail","Package":"a","Test":"TestBad"}
             {"Action":"skip","Package":"a","Test":"TestSkipped"}
             {"Action":"skip","Package":"without-tests"}
@@ -164,6 +172,7 @@ mod tests {
         let mut tally = Tally::default();
         count(output, &mut tally);
         assert_eq!((tally.passed, tally.left_out.len()), (1, 1));
+        assert_eq!(tally.times, [("TestGood".to_owned(), 11.5)]);
         assert_eq!(tally.failures, ["a TestBad:\ngot 2", "b :\nundefined: x"]);
     }
 }

@@ -22,7 +22,9 @@ use lexopt::ValueExt;
 use crate::suite::condition::Condition;
 use crate::suite::setting::Setting;
 use crate::suite::tally::Tally;
-use crate::{processes, suite, workspace};
+use crate::{processes, shared_build, suite, workspace};
+
+pub(crate) use runner::RUST_DRIVER;
 
 pub(crate) struct Suite {
     pub(crate) name: &'static str,
@@ -33,6 +35,9 @@ const SCENARIOS: Suite = Suite { name: "scenarios", checks: runner::run };
 
 pub(crate) const LINTS: &[Suite] =
     &[Suite { name: "go-lint", checks: go::lint }, Suite { name: "python-lint", checks: python::lint }];
+
+/// staticcheck and apidiff. They first analyse all dependencies of the client, which takes minutes on a new machine.
+pub(crate) const ANALYSIS: Suite = Suite { name: "go-analysis", checks: go::analyse };
 
 pub(crate) const TESTS: &[Suite] = &[
     Suite { name: "go-tests", checks: go::test },
@@ -80,7 +85,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         }
     }
     if suites.is_empty() {
-        suites.extend(LINTS.iter().chain(TESTS));
+        suites.extend(LINTS.iter().chain([&ANALYSIS]).chain(TESTS));
     }
     if conditions.is_empty() {
         conditions.push(Condition::USUAL);
@@ -96,7 +101,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     let root = workspace::root()?;
     let store = suite::bramah(&root, program)?;
     if suites.iter().any(|suite| [SCENARIOS.name, QUIET.name].contains(&suite.name)) {
-        suite::build(&root, &["--package", "bramah-client", "--example", runner::RUST_DRIVER])?;
+        shared_build::build(&root, &["build", "--package", "bramah-client", "--example", RUST_DRIVER])?;
     }
     let mut results = Vec::new();
     for condition in conditions {
@@ -111,7 +116,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
 }
 
 fn starting_with(prefix: &str) -> Result<Vec<&'static Suite>> {
-    let all = || LINTS.iter().chain(TESTS).chain([&QUIET]).chain(INSTALLS);
+    let all = || LINTS.iter().chain([&ANALYSIS]).chain(TESTS).chain([&QUIET]).chain(INSTALLS);
     let found = Vec::from_iter(all().filter(|suite| suite.name.starts_with(prefix)));
     let names = Vec::from_iter(all().map(|suite| suite.name)).join(", ");
     ensure!(!found.is_empty(), "no suite begins with {prefix:?}: use one of {names}");

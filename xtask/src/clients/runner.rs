@@ -16,7 +16,7 @@ use crate::suite::tally::{Missing, Tally};
 use crate::workspace;
 
 /// An example of `bramah-client`, which must have been built.
-pub(super) const RUST_DRIVER: &str = "scenario_driver";
+pub(crate) const RUST_DRIVER: &str = "scenario_driver";
 
 /// A stall can make a fault miss a planted bug, which then gets further rounds. A correct client gets only one.
 const ROUNDS: usize = 8;

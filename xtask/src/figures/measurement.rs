@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 /// The medians of etcd and of Bramah, in this order.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Measurement {
+pub enum Measurement {
     PerSecond([f64; 2]),
     OutageMs([f64; 2]),
 }

@@ -10,7 +10,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-pub(crate) use self::measurement::Measurement;
+pub use self::measurement::Measurement;
 
 const DATA: &str = "docs/figures.json";
 const CHART: &str = "docs/pictures/beside-etcd.svg";
@@ -25,7 +25,7 @@ fn data(root: &Path) -> Result<Value> {
 }
 
 /// Replaces these measurements in the data file. `method` says how they were made.
-pub(crate) fn record(root: &Path, measured: &[(&str, Measurement)], method: &Value) -> Result<()> {
+pub fn record(root: &Path, measured: &[(&str, Measurement)], method: &Value) -> Result<()> {
     let mut data = data(root)?;
     for (key, measurement) in measured {
         data[key] = measurement.to_json();
@@ -47,11 +47,11 @@ fn generated(root: &Path) -> Result<Vec<(&'static str, String)>> {
     Ok(files)
 }
 
-pub(crate) fn write(root: &Path) -> Result<()> {
+pub fn write(root: &Path) -> Result<()> {
     generated(root)?.into_iter().try_for_each(|(file, text)| Ok(fs::write(root.join(file), text)?))
 }
 
-pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
+pub fn problems(root: &Path) -> Result<Vec<String>> {
     let outdated =
         generated(root)?.into_iter().filter(|(file, text)| read(root, file).ok().as_ref() != Some(text));
     Ok(outdated

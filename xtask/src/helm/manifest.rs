@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 
 use super::program::Helm;
 
-pub(crate) const MANIFEST: &str = "packaging/kubernetes/bramah.yaml";
+pub const MANIFEST: &str = "packaging/kubernetes/bramah.yaml";
 
 const HEAD: &str = "\
 # A cell of three replicas, for Kubernetes 1.31 and later: kubectl apply --filename packaging/kubernetes/bramah.yaml

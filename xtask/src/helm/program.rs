@@ -10,10 +10,10 @@ use anyhow::{Context, Result};
 use crate::processes::{self, Process};
 use crate::workspace;
 
-pub(crate) const CHART: &str = "packaging/helm/bramah";
+pub const CHART: &str = "packaging/helm/bramah";
 
 /// What to do if `helm` is missing.
-pub(crate) const NOT_INSTALLED: &str = "needs `helm` 3.17 or newer";
+pub const NOT_INSTALLED: &str = "needs `helm` 3.17 or newer";
 
 /// The oldest version that the chart supports. Otherwise the result would depend on the version of `helm`.
 const KUBERNETES: &str = "1.31.0";

@@ -67,7 +67,7 @@ const REFUSED: [(&str, &str); 15] = [
 ];
 
 /// The names of the examples, and their files below the root.
-pub(crate) fn examples() -> impl Iterator<Item = (&'static str, String)> {
+pub fn examples() -> impl Iterator<Item = (&'static str, String)> {
     EXAMPLES.iter().map(|(name, ..)| (*name, file_of(name)))
 }
 

@@ -11,7 +11,7 @@ use serde_json::Value;
 const NAMES: &[&str] = &["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE", "UNLICENSE"];
 
 /// The title and the folder of the scripts that the dashboard takes from others.
-const VENDORED: (&str, &str) = ("htm with Preact, in the dashboard", "crates/server/dashboard/vendor");
+const VENDORED: (&str, &str) = ("htm with Preact, in the dashboard", "crates/server-http/dashboard/vendor");
 
 /// All texts, each once, with the crates that have it. `metadata` is the output of `cargo metadata`.
 pub(super) fn notices(root: &Path, metadata: &Value) -> Result<String> {

@@ -27,17 +27,17 @@ const SEED_LIMIT: Duration = Duration::from_secs(20 * 60);
 const PROGRESS: Duration = Duration::from_secs(10);
 /// Number of seeds without `--seeds` or `--minutes`.
 const DEFAULT_SEEDS: u64 = 16;
-/// Number of seeds in `cargo xtask test`, besides those that once failed. They are always the same, so that the result is the
+/// Number of seeds in the slow tests, besides those that once failed. They are always the same, so that the result is the
 /// same each time.
 const FIXED_SEEDS: u64 = 3;
-/// How many of the seeds that once failed are in `cargo xtask test` without `--full`.
+/// How many of the seeds that once failed are in the slow tests without `--full`.
 const NEWEST_FOUND_SEEDS: usize = 1;
-/// Faults that the seeds of `cargo xtask test` may lack, and that then run alone even without `--full`.
+/// Faults that the seeds of the slow tests may lack, and that then run alone even without `--full`.
 const MAIN_FAULTS: [&str; 5] =
     ["ended session", "frequent elections", "foreign cell", "restored cell", "rolled-back cell"];
 /// Seeds that run twice, to check that both runs are the same.
 const REPEATED_SEEDS: [u64; 1] = [2];
-/// A run in `cargo xtask test` with each lasting fault for the shortest time, and its seed.
+/// A run in the slow tests with each lasting fault for the shortest time, and its seed.
 const LASTING: [&str; 8] = ["--faults", "lasting", "--seconds", "1", "--replicas", "3", "--far-apart", "0"];
 const LASTING_SEED: u64 = 4;
 /// The storm must find a planted bug within this many seeds.
@@ -211,12 +211,7 @@ fn found(root: &Path, with_cells: bool) -> Result<Vec<u64>> {
 
 /// The fastest simulator, for many seeds.
 fn build(root: &Path) -> Result<PathBuf> {
-    eprintln!("xtask: building the simulator");
-    let cargo = workspace::cargo(root, &["build", "--package", "bramah-sim", "--profile", "storm"]);
-    if !Process::spawn(cargo)?.wait(Duration::from_secs(30 * 60))? {
-        bail!("the simulator does not build");
-    }
-    Ok(workspace::target(root)?.join("storm/bramah-storm"))
+    workspace::optimised(root, "storm", "bramah-sim", "bramah-storm")
 }
 
 /// The combined results of several seeds.

@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 use anyhow::{Context, Result};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Condition {
+pub enum Condition {
     /// Just founded, on loopback.
     New,
     /// Restored from the backup of another cell, so its generations and revisions do not begin at 1.
@@ -27,7 +27,7 @@ impl Condition {
     pub(crate) const USUAL: Self = Self::Restored;
 
     /// The slowest comes first.
-    pub(crate) const ALL: [Self; 7] = [
+    pub const ALL: [Self; 7] = [
         Self::Distant,
         Self::Upgraded,
         Self::New,
@@ -38,7 +38,7 @@ impl Condition {
     ];
 
     /// The condition with this name, or `all`.
-    pub(crate) fn select(name: &str) -> Result<Vec<Self>> {
+    pub fn select(name: &str) -> Result<Vec<Self>> {
         if name == "all" {
             return Ok(Self::ALL.to_vec());
         }

@@ -1,50 +1,38 @@
 //! Runs suites of checks in which other programs use real replicas, and counts their results.
 
-pub(crate) mod tally;
-pub(crate) mod programs;
-pub(crate) mod stores;
-pub(crate) mod condition;
-pub(crate) mod setting;
+pub mod tally;
+pub mod programs;
+pub mod stores;
+pub mod condition;
+pub mod setting;
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use self::setting::Setting;
 use self::stores::Store;
 use self::tally::{Missing, Tally};
-use crate::processes::Process;
-use crate::workspace;
+use crate::{shared_build, workspace};
 
-const BUILD_WITHIN: Duration = Duration::from_secs(60 * 60);
-
-pub(crate) type Checks = fn(&Setting, &mut Tally) -> Result<()>;
+pub type Checks = fn(&Setting, &mut Tally) -> Result<()>;
 
 /// The given binary, or one that is built as for the tests, with assertions.
-pub(crate) fn bramah(root: &Path, given: Option<PathBuf>) -> Result<Store> {
+pub fn bramah(root: &Path, given: Option<PathBuf>) -> Result<Store> {
     let program = match given {
         Some(program) => program,
-        None => {
-            build(root, &["--package", "bramah", "--bin", "bramah"])?;
-            workspace::target(root)?.join("debug/bramah")
-        }
+        None => shared_build::program(root, "bramah", "bramah")?,
     };
     Ok(Store::Bramah(
         program.canonicalize().with_context(|| format!("{} does not exist", program.display()))?,
     ))
 }
 
-pub(crate) fn build(root: &Path, selection: &[&str]) -> Result<()> {
-    let cargo = workspace::cargo(root, &[&["build"], selection].concat());
-    ensure!(Process::spawn(cargo)?.wait(BUILD_WITHIN)?, "the build failed (see above)");
-    Ok(())
-}
-
 /// Runs a suite. `name` is also its folder below the target folder.
-pub(crate) fn run(setting: &Setting, name: &str, checks: Checks) -> Tally {
+pub fn run(setting: &Setting, name: &str, checks: Checks) -> Tally {
     let mut tally = Tally::default();
     let ran = workspace::target(&setting.root).and_then(|target| {
         let folder = target.join(name);
@@ -65,7 +53,7 @@ pub(crate) fn run(setting: &Setting, name: &str, checks: Checks) -> Tally {
     tally
 }
 
-pub(crate) fn summary(results: &[(impl Display, Tally, Duration)]) -> ExitCode {
+pub fn summary(results: &[(impl Display, Tally, Duration)]) -> ExitCode {
     let counts = |passed, failed, left_out| format!("{passed} passed, {failed} failed, {left_out} left out");
     let (mut passed, mut failed, mut left_out) = (0, 0, 0);
     println!("\n==> summary");

@@ -13,7 +13,7 @@ use anyhow::{Context, Result};
 use crate::processes::{Output, Process};
 
 /// A command without the variables of the user, which could name a proxy, another cluster or settings of a replica.
-pub(crate) fn isolated(program: impl AsRef<OsStr>, folder: &Path) -> Command {
+pub fn isolated(program: impl AsRef<OsStr>, folder: &Path) -> Command {
     let mut command = Command::new(program);
     command.current_dir(folder).env_clear().env("HOME", folder).env("LANG", "C.UTF-8");
     // Some installations of Python need the second.
@@ -22,14 +22,14 @@ pub(crate) fn isolated(program: impl AsRef<OsStr>, folder: &Path) -> Command {
 }
 
 /// A program that has ended.
-pub(crate) struct Ended {
-    pub(crate) succeeded: bool,
+pub struct Ended {
+    pub succeeded: bool,
     /// Both outputs.
-    pub(crate) text: String,
+    pub text: String,
 }
 
 /// Runs a command to its end. `log` is replaced by what it prints.
-pub(crate) fn run(command: Command, log: &Path, limit: Duration) -> Result<Ended> {
+pub fn run(command: Command, log: &Path, limit: Duration) -> Result<Ended> {
     fs::write(log, "")?;
     let process = Process::start(command, log, Output::Log)?;
     let succeeded = process.wait(limit).with_context(|| format!("see {}", log.display()))?;
@@ -37,12 +37,12 @@ pub(crate) fn run(command: Command, log: &Path, limit: Duration) -> Result<Ended
 }
 
 /// What a log contains so far.
-pub(crate) fn read(log: &Path) -> String {
+pub fn read(log: &Path) -> String {
     String::from_utf8_lossy(&fs::read(log).unwrap_or_default()).into_owned()
 }
 
 /// Repeats `attempt` until it succeeds, and returns its last error if that takes too long.
-pub(crate) fn within<T>(seconds: u64, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+pub fn within<T>(seconds: u64, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + Duration::from_secs(seconds);
     let mut pause = Duration::from_millis(50);
     loop {
@@ -54,12 +54,12 @@ pub(crate) fn within<T>(seconds: u64, mut attempt: impl FnMut() -> Result<T>) ->
     }
 }
 
-pub(crate) fn port(address: &str) -> &str {
+pub fn port(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(_, port)| port)
 }
 
 /// Creates an empty folder, in the place of what is there.
-pub(crate) fn new_folder(folder: &Path) -> Result<()> {
+pub fn new_folder(folder: &Path) -> Result<()> {
     if folder.exists() {
         fs::remove_dir_all(folder).with_context(|| format!("cannot remove {}", folder.display()))?;
     }

@@ -15,25 +15,25 @@ use super::tally::Missing;
 use crate::go_programs;
 use crate::processes::output;
 
-pub(crate) const INSTALL_WITHIN: Duration = Duration::from_secs(30 * 60);
+pub const INSTALL_WITHIN: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Clone)]
-pub(crate) struct Setting {
-    pub(crate) root: PathBuf,
+pub struct Setting {
+    pub root: PathBuf,
     /// What is tested.
-    pub(crate) store: Store,
+    pub store: Store,
     /// An empty folder for this suite, which keeps its logs.
-    pub(crate) folder: PathBuf,
-    pub(crate) quick: bool,
+    pub folder: PathBuf,
+    pub quick: bool,
     /// The condition in which a `TestCell` starts.
-    pub(crate) condition: Condition,
+    pub condition: Condition,
     /// The program of the last release, if it need not be built.
-    pub(crate) released: Option<PathBuf>,
+    pub released: Option<PathBuf>,
 }
 
 impl Setting {
     /// `suite::run` chooses the folder.
-    pub(crate) fn new(root: &Path, store: &Store) -> Self {
+    pub fn new(root: &Path, store: &Store) -> Self {
         Setting {
             root: root.to_owned(),
             store: store.clone(),
@@ -45,27 +45,27 @@ impl Setting {
     }
 
     /// Runs the command line in the suite's folder, and returns its output. The arguments contain no spaces.
-    pub(crate) fn bramah(&self, line: &str) -> Result<String> {
+    pub fn bramah(&self, line: &str) -> Result<String> {
         let mut command = isolated(self.store.program(), &self.folder);
         command.args(line.split(' '));
         self.install(command).with_context(|| format!("bramah {line}"))
     }
 
-    pub(crate) fn cluster(&self, size: usize) -> Result<Cluster> {
+    pub fn cluster(&self, size: usize) -> Result<Cluster> {
         Cluster::start(&self.store, &self.folder.join("store"), size)
     }
 
     /// A file or folder in `tests/conformance`.
-    pub(crate) fn source(&self, name: &str) -> PathBuf {
+    pub fn source(&self, name: &str) -> PathBuf {
         self.root.join("tests/conformance").join(name)
     }
 
-    pub(crate) fn cache(&self) -> Result<PathBuf> {
+    pub fn cache(&self) -> Result<PathBuf> {
         go_programs::cache(&self.root)
     }
 
     /// Calls a function of `go_programs`.
-    pub(crate) fn with_go(&self, install: fn(&Path) -> Result<PathBuf>) -> Result<PathBuf> {
+    pub fn with_go(&self, install: fn(&Path) -> Result<PathBuf>) -> Result<PathBuf> {
         if !go_programs::has_go() {
             bail!(Missing(go_programs::NOT_INSTALLED.to_owned()));
         }
@@ -73,19 +73,19 @@ impl Setting {
     }
 
     /// The real etcd, to compare with.
-    pub(crate) fn etcd(&self) -> Result<Store> {
+    pub fn etcd(&self) -> Result<Store> {
         Ok(Store::Etcd(self.with_go(go_programs::etcd)?.join("etcd")))
     }
 
     /// Runs a command that installs something, and returns its output.
-    pub(crate) fn install(&self, command: Command) -> Result<String> {
+    pub fn install(&self, command: Command) -> Result<String> {
         let log = self.folder.join("install.log");
         fs::write(&log, "")?;
         output(command, &log, INSTALL_WITHIN)
     }
 
     /// Returns the interpreter of a virtual environment with the packages of `python/NAME.txt`.
-    pub(crate) fn python(&self, name: &str) -> Result<PathBuf> {
+    pub fn python(&self, name: &str) -> Result<PathBuf> {
         self.python_with(name, &self.source(&format!("python/{name}.txt")))
     }
 
@@ -119,7 +119,7 @@ impl Setting {
     }
 
     /// Returns what `find` finds. If that is nothing, root installs a Debian package first.
-    pub(crate) fn debian(&self, package: &str, find: impl Fn() -> Option<PathBuf>) -> Result<PathBuf> {
+    pub fn debian(&self, package: &str, find: impl Fn() -> Option<PathBuf>) -> Result<PathBuf> {
         if find().is_none() && rustix::process::geteuid().is_root() && on_path("apt-get").is_some() {
             eprintln!("xtask: installing {package}");
             for arguments in [&["update"][..], &["install", "--yes", "--no-install-recommends", package]] {
@@ -133,13 +133,13 @@ impl Setting {
 }
 
 /// A command with the variables of the user, which may say where packages come from.
-pub(crate) fn command(program: impl AsRef<Path>, arguments: &[&str]) -> Command {
+pub fn command(program: impl AsRef<Path>, arguments: &[&str]) -> Command {
     let mut command = Command::new(program.as_ref());
     command.args(arguments);
     command
 }
 
-pub(crate) fn on_path(program: &str) -> Option<PathBuf> {
+pub fn on_path(program: &str) -> Option<PathBuf> {
     let folders = std::env::var_os("PATH")?;
     std::env::split_paths(&folders).map(|folder| folder.join(program)).find(|path| path.is_file())
 }

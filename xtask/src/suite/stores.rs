@@ -13,27 +13,27 @@ use crate::ports::free_addresses;
 use crate::processes::{Output, Process};
 
 /// The name of a Bramah cell, unless a test chooses another.
-pub(crate) const CELL: &str = "conformance";
+pub const CELL: &str = "conformance";
 
 /// A program that serves etcd's protocol.
 #[derive(Debug, Clone)]
-pub(crate) enum Store {
+pub enum Store {
     Bramah(PathBuf),
     Etcd(PathBuf),
 }
 
 #[derive(Debug)]
-pub(crate) struct Member {
-    pub(crate) clients: String,
-    pub(crate) peers: String,
+pub struct Member {
+    pub clients: String,
+    pub peers: String,
     /// The client address that it reports. If that is another one, etcd serves TLS there.
-    pub(crate) advertised: String,
+    pub advertised: String,
     /// The address at which the other replicas of Bramah reach it.
     pub(crate) advertised_peers: String,
 }
 
 impl Member {
-    pub(crate) fn new(clients: &str, peers: &str) -> Self {
+    pub fn new(clients: &str, peers: &str) -> Self {
         Member {
             clients: clients.to_owned(),
             peers: peers.to_owned(),
@@ -44,17 +44,17 @@ impl Member {
 }
 
 impl Store {
-    pub(crate) fn program(&self) -> &Path {
+    pub fn program(&self) -> &Path {
         let (Store::Bramah(program) | Store::Etcd(program)) = self;
         program
     }
 
     /// The arguments that start or restart a member. They contain no spaces.
-    pub(crate) fn arguments(&self, members: &[Member], index: usize) -> String {
+    pub fn arguments(&self, members: &[Member], index: usize) -> String {
         self.arguments_in(CELL, members, index)
     }
 
-    pub(crate) fn arguments_in(&self, cell: &str, members: &[Member], index: usize) -> String {
+    pub fn arguments_in(&self, cell: &str, members: &[Member], index: usize) -> String {
         let (Member { clients, peers, advertised, .. }, number) = (&members[index], index + 1);
         let (mut listened, mut url) = (format!("http://{clients}"), format!("http://{clients}"));
         if advertised != clients {
@@ -80,7 +80,7 @@ impl Store {
     }
 
     /// The option that says how often an idle watch hears of progress.
-    pub(crate) fn progress_option(&self) -> &'static str {
+    pub fn progress_option(&self) -> &'static str {
         match self {
             Store::Bramah(_) => "--etcd-progress-interval",
             Store::Etcd(_) => "--watch-progress-notify-interval",
@@ -89,24 +89,24 @@ impl Store {
 }
 
 /// Running members. Dropping it ends them and removes their data; their logs stay.
-pub(crate) struct Cluster {
+pub struct Cluster {
     /// The next three fields apply to members that start from now on.
-    pub(crate) store: Store,
-    pub(crate) name: &'static str,
-    pub(crate) options: String,
+    pub store: Store,
+    pub name: &'static str,
+    pub options: String,
     folder: PathBuf,
-    pub(crate) members: Vec<Member>,
+    pub members: Vec<Member>,
     processes: Vec<Option<Process>>,
 }
 
 impl Cluster {
     /// Starts a new cluster with default settings, and waits until it serves.
-    pub(crate) fn start(store: &Store, folder: &Path, size: usize) -> Result<Self> {
+    pub fn start(store: &Store, folder: &Path, size: usize) -> Result<Self> {
         Self::new(store, folder, size, "")?.started()
     }
 
     /// Chooses the addresses. Member N finds its data in `data-N` below `folder`.
-    pub(crate) fn new(store: &Store, folder: &Path, size: usize, options: &str) -> Result<Self> {
+    pub fn new(store: &Store, folder: &Path, size: usize, options: &str) -> Result<Self> {
         fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
         let addresses = free_addresses(2 * size)?;
         let members = addresses.chunks(2).map(|two| Member::new(&two[0], &two[1]));
@@ -120,30 +120,30 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn started(mut self) -> Result<Self> {
+    pub fn started(mut self) -> Result<Self> {
         self.revive()?;
         Ok(self)
     }
 
     /// Starts the members that do not run, and waits until all serve.
-    pub(crate) fn revive(&mut self) -> Result<()> {
+    pub fn revive(&mut self) -> Result<()> {
         self.spawn_missing()?;
         self.until_serving()
     }
 
     /// Kills a member with SIGKILL, and starts it again at once.
-    pub(crate) fn crash(&mut self, index: usize) -> Result<()> {
+    pub fn crash(&mut self, index: usize) -> Result<()> {
         self.processes[index] = None;
         self.spawn_missing()
     }
 
     /// Kills all members with SIGKILL.
-    pub(crate) fn kill_all(&mut self) {
+    pub fn kill_all(&mut self) {
         self.processes.fill_with(|| None);
     }
 
     /// Starts the members that do not run.
-    pub(crate) fn spawn_missing(&mut self) -> Result<()> {
+    pub fn spawn_missing(&mut self) -> Result<()> {
         for (index, process) in self.processes.iter_mut().enumerate().filter(|(_, process)| process.is_none())
         {
             let mut command = isolated(self.store.program(), &self.folder);
@@ -166,7 +166,7 @@ impl Cluster {
     }
 
     /// Stops a member as an operator would, starts it again, and waits until all serve.
-    pub(crate) fn restart(&mut self, index: usize) -> Result<()> {
+    pub fn restart(&mut self, index: usize) -> Result<()> {
         if let Some(process) = self.processes[index].take() {
             process.terminate()?;
             process.wait(Duration::from_secs(60))?;
@@ -174,7 +174,7 @@ impl Cluster {
         self.revive()
     }
 
-    pub(crate) fn all_alive(&self) -> Result<()> {
+    pub fn all_alive(&self) -> Result<()> {
         for (index, process) in self.running() {
             ensure!(
                 process.is_alive()?,
@@ -186,32 +186,32 @@ impl Cluster {
         Ok(())
     }
 
-    pub(crate) fn running(&self) -> impl Iterator<Item = (usize, &Process)> {
+    pub fn running(&self) -> impl Iterator<Item = (usize, &Process)> {
         self.processes.iter().enumerate().filter_map(|(index, process)| Some((index, process.as_ref()?)))
     }
 
-    pub(crate) fn address(&self, index: usize) -> &str {
+    pub fn address(&self, index: usize) -> &str {
         &self.members[index].clients
     }
 
     /// The URLs for clients, separated by commas.
-    pub(crate) fn urls(&self) -> String {
+    pub fn urls(&self) -> String {
         Vec::from_iter(self.members.iter().map(|member| format!("http://{}", member.clients))).join(",")
     }
 
-    pub(crate) fn status(&self, index: usize) -> Result<Value> {
+    pub fn status(&self, index: usize) -> Result<Value> {
         http::post(self.address(index), "/v3/maintenance/status", &json!({}))
     }
 
     /// The newest revision, by a linearizable read.
-    pub(crate) fn revision(&self, index: usize) -> Result<u64> {
+    pub fn revision(&self, index: usize) -> Result<u64> {
         let answer = http::post(self.address(index), "/v3/kv/range", &json!({ "key": "AA==" }))?;
         let revision = answer["header"]["revision"].as_str().and_then(|revision| revision.parse().ok());
         revision.with_context(|| format!("no revision in {answer}"))
     }
 
     /// HashKV, and the revision of the last compaction.
-    pub(crate) fn hash(&self, index: usize, revision: u64) -> Result<(Value, Value)> {
+    pub fn hash(&self, index: usize, revision: u64) -> Result<(Value, Value)> {
         let answer =
             http::post(self.address(index), "/v3/maintenance/hashkv", &json!({ "revision": revision }))?;
         ensure!(answer["hash"].is_number(), "no hash in {answer}");
@@ -219,7 +219,7 @@ impl Cluster {
     }
 
     /// Checks that all members hold the same history. It asks again if a compaction comes between.
-    pub(crate) fn same_history(&self) -> Result<()> {
+    pub fn same_history(&self) -> Result<()> {
         within(30, || {
             let revision = self.revision(0)?;
             let hashes =
@@ -230,7 +230,7 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn leader(&self) -> Result<usize> {
+    pub fn leader(&self) -> Result<usize> {
         let leads =
             |status: Value| status["leader"].is_string() && status["leader"] == status["header"]["member_id"];
         within(60, || {
@@ -240,7 +240,7 @@ impl Cluster {
     }
 
     /// Kills the leader with SIGKILL.
-    pub(crate) fn kill_leader(&mut self) -> Result<()> {
+    pub fn kill_leader(&mut self) -> Result<()> {
         self.all_alive()?;
         let leader = self.leader()?;
         self.processes[leader] = None;

@@ -6,20 +6,22 @@ use std::time::Instant;
 use anyhow::Result;
 
 /// Tests that are not run, each with the reason.
-pub(crate) type LeftOut = &'static [(&'static str, &'static str)];
+pub type LeftOut = &'static [(&'static str, &'static str)];
 
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
-    pub(crate) passed: u64,
-    pub(crate) failures: Vec<String>,
-    pub(crate) left_out: Vec<String>,
+pub struct Tally {
+    pub passed: u64,
+    pub failures: Vec<String>,
+    pub left_out: Vec<String>,
     /// Figures that are worth reading.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
+    /// How many seconds each test took, where that is known.
+    pub times: Vec<(String, f64)>,
 }
 
 impl Tally {
     /// Counts a check on which no later one depends.
-    pub(crate) fn check(&mut self, name: &str, result: Result<()>) {
+    pub fn check(&mut self, name: &str, result: Result<()>) {
         match result {
             Ok(()) => self.passed += 1,
             Err(error) => self.failures.push(format!("{name}: {error:#}")),
@@ -27,7 +29,7 @@ impl Tally {
     }
 
     /// Runs a step of a story, which cannot go on if it fails.
-    pub(crate) fn step<T>(&mut self, name: &str, step: impl FnOnce() -> Result<T>) -> Result<T> {
+    pub fn step<T>(&mut self, name: &str, step: impl FnOnce() -> Result<T>) -> Result<T> {
         let began = Instant::now();
         let result = step().map_err(|error| error.context(name.to_owned()))?;
         println!("{:>6.1} s  {name}", began.elapsed().as_secs_f64());
@@ -35,18 +37,22 @@ impl Tally {
         Ok(result)
     }
 
-    pub(crate) fn leave_out(&mut self, tests: LeftOut) {
+    pub fn leave_out(&mut self, tests: LeftOut) {
         self.left_out.extend(tests.iter().map(|(test, reason)| format!("{test}: {reason}")));
     }
 
-    /// Counts the lines that begin with PASS, FAIL, SKIP or NOTE, as the programs in `tests/conformance` print them.
-    pub(crate) fn read(&mut self, prefix: &str, output: &str) {
+    /// Counts the lines that begin with PASS, FAIL, SKIP, NOTE or TIME, as the programs in `tests/conformance` print them.
+    pub fn read(&mut self, prefix: &str, output: &str) {
         for (word, rest) in output.lines().filter_map(|line| line.split_once(' ')) {
             match word {
                 "PASS" => self.passed += 1,
                 "FAIL" => self.failures.push(format!("{prefix}{rest}")),
                 "SKIP" => self.left_out.push(format!("{prefix}{rest}")),
                 "NOTE" => self.notes.push(format!("{prefix}{rest}")),
+                "TIME" => self.times.extend(
+                    rest.split_once(' ')
+                        .and_then(|(seconds, test)| Some((test.to_owned(), seconds.parse().ok()?))),
+                ),
                 _ => {}
             }
         }
@@ -55,7 +61,7 @@ impl Tally {
 
 /// The error of a suite that this machine cannot run. It is left out, and does not fail.
 #[derive(Debug)]
-pub(crate) struct Missing(pub(crate) String);
+pub struct Missing(pub String);
 
 impl Display for Missing {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -72,8 +78,12 @@ mod tests {
     #[test]
     fn only_lines_with_a_verdict_count() {
         let mut tally = Tally::default();
-        tally.read("seed 1: ", "PASS a\nPASSED b\n  FAIL c\nFAIL d: why\nSKIP e: why\nNOTE 3 calls\n");
+        tally.read(
+            "seed 1: ",
+            "PASS a\nPASSED b\n  FAIL c\nFAIL d: why\nSKIP e: why\nNOTE 3 calls\nTIME 1.5 a b\n",
+        );
         assert_eq!((tally.passed, &*tally.failures), (1, &["seed 1: d: why".to_owned()][..]));
         assert_eq!((tally.left_out.len(), tally.notes.len()), (1, 1));
+        assert_eq!(tally.times, [("a b".to_owned(), 1.5)]);
     }
 }

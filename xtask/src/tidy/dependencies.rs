@@ -5,7 +5,8 @@ use toml::{Table, Value};
 
 use super::TextFile;
 
-/// Each crate in `crates/`, with the crates that it may use, and those that its tests may use in addition.
+/// Each crate in `crates/`, with the crates that it may use, and those that its tests may use in addition. A `*`
+/// stands for any end of a name.
 const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("balance", &[], &[]),
     ("fuzz", &[], &[]),
@@ -18,12 +19,26 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("etcd", &["machine", "wire"], &["fuzz"]),
     ("routes", &["wire"], &[]),
     ("proxy", &["balance", "client", "metrics", "routes"], &["fuzz"]),
-    ("server", &["cell", "dns", "etcd", "machine", "metrics", "routes", "wire"], &["client", "fuzz"]),
-    ("sim", &["cell", "client", "etcd", "machine", "proxy", "server", "wire"], &[]),
-    ("bramah", &["client", "etcd", "proxy", "server"], &["fuzz", "sim"]),
+    ("server-front", &["cell", "dns", "etcd", "machine", "metrics", "wire"], &["fuzz"]),
+    ("server-port", &["etcd", "server-front", "wire"], &["fuzz"]),
+    ("server-grpc", &["cell", "machine", "server-front", "wire"], &["metrics"]),
+    ("server-etcd", &["cell", "etcd", "machine", "server-front", "wire"], &["fuzz"]),
+    ("server-http", &["cell", "etcd", "machine", "metrics", "routes", "server-front", "wire"], &["fuzz"]),
+    ("server-backups", &["cell", "machine", "server-front"], &[]),
+    ("server-mirrors", &["cell", "machine", "server-front", "wire"], &[]),
+    ("server-relay", &["cell", "server-front", "server-port", "wire"], &[]),
+    ("server", &["cell", "dns", "machine", "server-*", "wire"], &["client", "etcd"]),
+    ("checkers", &["client", "etcd"], &[]),
+    ("sim", &["cell", "checkers", "client", "etcd", "machine", "proxy", "server", "wire"], &[]),
+    ("bramah", &["client", "etcd", "proxy", "server"], &["checkers", "fuzz"]),
+    ("trials", &["etcd"], &["balance"]),
+    ("features", &["*"], &[]),
     (
         "released",
-        &["balance", "cell", "client", "dns", "etcd", "machine", "metrics", "proxy", "server", "wire"],
+        &[
+            "balance", "cell", "client", "dns", "etcd", "machine", "metrics", "proxy", "routes", "server",
+            "wire",
+        ],
         &[],
     ),
     // xtask tests a workspace that does not compile, so it must compile without the other crates.
@@ -70,17 +85,23 @@ fn of_package(folder: &str, manifest: &Table) -> Vec<String> {
     let mut problems = Vec::new();
     for section in ["dependencies", "build-dependencies"] {
         for used in ours(manifest, section) {
-            if !built_from.contains(&used) {
+            if !is_among(used, built_from) {
                 problems.push(format!("`{folder}` may not use `{used}`"));
             }
         }
     }
     for used in ours(manifest, "dev-dependencies") {
-        if used != folder && !built_from.contains(&used) && !tested_with.contains(&used) {
+        if used != folder && !is_among(used, built_from) && !is_among(used, tested_with) {
             problems.push(format!("the tests of `{folder}` may not use `{used}`"));
         }
     }
     problems
+}
+
+fn is_among(name: &str, allowed: &[&str]) -> bool {
+    allowed
+        .iter()
+        .any(|one| one.strip_suffix('*').map_or(*one == name, |beginning| name.starts_with(beginning)))
 }
 
 /// The crates of this workspace in a section, by the names of their folders.
@@ -134,6 +155,13 @@ mod tests {
         ] {
             assert_eq!(found("crates/machine/Cargo.toml", text).len(), 1, "{what}");
         }
+    }
+
+    #[test]
+    fn the_server_uses_its_parts_but_no_protocol_uses_another() {
+        let etcd = "[dependencies]\nbramah-server-etcd.workspace = true";
+        assert_eq!(found("crates/server/Cargo.toml", etcd), [""; 0]);
+        assert_eq!(found("crates/server-http/Cargo.toml", etcd).len(), 1);
     }
 
     #[test]

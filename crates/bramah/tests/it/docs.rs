@@ -293,7 +293,8 @@ fn the_python_example_runs() {
 
 #[test]
 fn the_go_example_runs() {
-    http_example_runs("go", "example.go", &["go", "run"]);
+    // With the flags of the Go client's tests, which have compiled the standard library already.
+    http_example_runs("go", "example.go", &["go", "run", "-race", "-gcflags=all=-N -l -dwarf=false"]);
 }
 
 fn example_tells(name: &str, lines: &[&str]) {

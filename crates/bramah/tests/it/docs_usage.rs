@@ -1,5 +1,6 @@
 //! The real command line parses every `bramah` command in the manual, including those that no test can run.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 
 use bramah::cli::Cli;
@@ -73,16 +74,18 @@ fn usage_error(command: &str, must_be_complete: bool) -> Option<clap::Error> {
 fn every_command_of_the_manual_parses() {
     let docs = std::fs::read_dir(repository().join("docs")).expect("the manual is there");
     let pages = docs.map(|entry| entry.expect("an entry").path()).chain([repository().join("README.md")]);
-    let (mut parsed, mut wrong) = (0, Vec::new());
+    let (mut parsed, mut wrong) = (BTreeSet::new(), Vec::new());
     for path in pages.filter(|path| path.extension().is_some_and(|extension| extension == "md")) {
         for (command, must_be_complete) in commands(&std::fs::read_to_string(&path).expect("text")) {
-            parsed += 1;
-            if let Some(error) = usage_error(&command, must_be_complete) {
+            // The manual names many commands again and again, and each parse builds the whole command line.
+            if parsed.insert((command.clone(), must_be_complete))
+                && let Some(error) = usage_error(&command, must_be_complete)
+            {
                 wrong.push(format!("{}: {command}\n{error}", path.display()));
             }
         }
     }
-    assert!(parsed > 200, "only {parsed} commands were found");
+    assert!(parsed.len() > 200, "only {} commands were found", parsed.len());
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 

@@ -8,7 +8,7 @@
 //!
 //! Here a `Follower` is one session's subscription, not a Raft follower. It gets the events of its watches
 //! and of its handles. The session stream carries them to the client, with the revision up to which they are
-//! complete (`server/grpc/session/notifications.rs`).
+//! complete (`server-grpc/session/notifications.rs`).
 //!
 //! After a lost connection the client resumes from that revision, at any replica, and `summaries` lets it
 //! skip the events of others. With the revision it sends a random id, by which the state can tell whether a

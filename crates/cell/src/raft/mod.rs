@@ -13,7 +13,7 @@
 //! - A start checks the log, reads the snapshot and decodes it on three threads. A new replica decodes its
 //!   first snapshot while that arrives (`preload`).
 //! - Lists get their counts from the inner nodes of the key index (`machine/keyspace/index`). A long response
-//!   lets other calls run in between, and pauses while writes are late (`server/admission/brake.rs`).
+//!   lets other calls run in between, and pauses while writes are late (`server-front/admission/brake.rs`).
 //! - Replicas report their memory limits in probes, and the leader writes the smallest into the state
 //!   (`cell/leader/capacity.rs`). All replicas then refuse the same writes.
 //! - Old views keep overwritten values, so code that keeps a view while it waits needs a `ViewPermit`

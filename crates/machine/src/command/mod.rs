@@ -8,7 +8,7 @@
 //! 1. When `Release` is applied, the first handle in the queue gets the lock in the same step (`grant_next`
 //!    in `machine/state/locks.rs`). This grant is an event.
 //! 2. The event reaches the session of the new holder, which needs no watch for it
-//!    (`server/grpc/session/notifications.rs`).
+//!    (`server-grpc/session/notifications.rs`).
 //! 3. The client records the state, and wakes the caller that waits (`client/session/lock_state.rs`).
 //!
 //! If the holder dies, the leader ends its session when the lease expires, and the lock passes on after the

@@ -1,13 +1,14 @@
 //! Which ports of a replica speak TLS, and with which certificates.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use bramah_cell::StartError;
+use bramah_server_front::dialer::Dialer;
+use bramah_server_front::encryption::{PortTls, is_loopback};
 use bramah_wire::tls::{AcceptSettings, ConnectSettings, TlsTransport, member_name};
 use bramah_wire::transport::{Tcp, Transport};
 
-use super::server::{PortTls, ServerOptions};
+use super::server::ServerOptions;
 
 impl ServerOptions {
     /// The connections between the replicas of `cell`. This reads files.
@@ -82,6 +83,12 @@ impl ServerOptions {
         Ok(found)
     }
 
+    /// Connects to other cells, and to the etcd of a move.
+    pub(crate) fn dialer(&self) -> Dialer {
+        let own_authorities = self.clients_tls.as_ref().and_then(|tls| tls.authorities.clone());
+        Dialer::new(self.mirror_credentials.clone(), own_authorities, self.require_tls)
+    }
+
     /// The files of all ports that speak TLS.
     pub(crate) fn tls_files(&self) -> Vec<PortTls> {
         [&self.clients_tls, &self.peers_tls].into_iter().flatten().cloned().collect()
@@ -94,13 +101,6 @@ fn secured(
 ) -> Result<Arc<dyn Transport>, StartError> {
     let transport = TlsTransport::new(Arc::new(Tcp), connect, Some(accept));
     Ok(Arc::new(transport.map_err(|error| StartError::Config(error.to_string()))?))
-}
-
-/// Whether only programs on this machine reach a `host:port`.
-pub(crate) fn is_loopback(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let ip = host.trim_matches(['[', ']']).parse();
-    host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 #[cfg(test)]

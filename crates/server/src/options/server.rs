@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
-use bramah_wire::tls::CertificateFiles;
+use bramah_server_backups::BackupSchedule;
+use bramah_server_etcd::EtcdOptions;
+use bramah_server_front::audit::AuditOptions;
+use bramah_server_front::encryption::PortTls;
+use bramah_server_front::process::memory_limit::machine_memory;
 
-use super::etcd::EtcdOptions;
-use crate::audit::AuditOptions;
-use crate::backups::BackupSchedule;
-use crate::process::memory_limit::machine_memory;
 use crate::traces::TraceOptions;
 
 /// More front-end threads than this would only wait for the consensus thread.
@@ -105,17 +105,6 @@ impl ServerOptions {
 /// The other cores are left to consensus, the log writer and the kernel.
 fn default_threads(cores: usize) -> NonZeroUsize {
     NonZeroUsize::new((cores / 2).min(MAX_DEFAULT_THREADS)).unwrap_or(NonZeroUsize::MIN)
-}
-
-/// TLS settings for one port.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "released")]
-pub struct PortTls {
-    /// The replica's certificate.
-    pub certificate: CertificateFiles,
-    /// The PEM file with the certificate authorities that verify incoming connections. Replicas need it to authenticate
-    /// each other. With `None`, clients present no certificates.
-    pub authorities: Option<PathBuf>,
 }
 
 #[cfg(test)]

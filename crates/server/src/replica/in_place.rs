@@ -5,17 +5,19 @@ use std::sync::Arc;
 
 use bramah_cell::spans::SpanRecorder;
 use bramah_cell::{Cell, StartError, World};
+use bramah_server_backups::{self as backups, BackupSchedule};
+use bramah_server_front::connection::Entrance;
+use bramah_server_front::observer::Observer;
+use bramah_server_front::warnings::Warnings;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::STOP_LIMIT;
 use super::config::{ServerConfig, cell_config};
 use super::services::{Services, listen};
-use crate::backups::{self, BackupSchedule};
-use crate::front::observer::Observer;
 use crate::options::ServerOptions;
-use crate::warnings::Warnings;
 
 /// A replica that runs on the caller's runtime. It stops when that runtime ends, or when [`InPlace::stop`] is called.
 pub struct InPlace {
@@ -50,6 +52,23 @@ impl InPlace {
         world: World,
         schedule: Option<BackupSchedule>,
     ) -> Result<InPlace, StartError> {
+        Self::starting(config, world, schedule).await
+    }
+
+    /// Boxed, so that only this crate compiles the replica.
+    fn starting(
+        config: ServerConfig,
+        world: World,
+        schedule: Option<BackupSchedule>,
+    ) -> BoxFuture<'static, Result<InPlace, StartError>> {
+        Box::pin(Self::start_tasks(config, world, schedule))
+    }
+
+    async fn start_tasks(
+        config: ServerConfig,
+        world: World,
+        schedule: Option<BackupSchedule>,
+    ) -> Result<InPlace, StartError> {
         let transport = Arc::clone(&world.transport);
         let (options, clock) = (ServerOptions::on_any_machine(), world.clock.clone());
         let observer = Observer::new(None, SpanRecorder::default(), clock.clone());
@@ -65,7 +84,11 @@ impl InPlace {
         let backups =
             schedule.map(|schedule| tokio::spawn(backups::follow(cell.clone(), schedule, reports, clock)));
         let (stop, stopped) = oneshot::channel();
-        let serving = tokio::spawn(services.serve(cell.clone(), vec![listener], stopped.map(drop)));
+        let serving = tokio::spawn(services.serve(
+            cell.clone(),
+            vec![(Entrance::Clients, listener)],
+            stopped.map(drop).boxed(),
+        ));
         Ok(InPlace { cell, stop, serving, backups })
     }
 

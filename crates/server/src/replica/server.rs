@@ -9,21 +9,23 @@ use bramah_cell::internal::{self, Gauge};
 use bramah_cell::recovery::{RestorePart, roll_call};
 use bramah_cell::spans::SpanRecorder;
 use bramah_cell::{Cell, CellConfig, StartError, Status, WallClock, World};
+use bramah_server_backups::{self as backups, BackupSchedule};
+use bramah_server_front::audit::{AuditLog, AuditOptions, Origin};
+use bramah_server_front::connection::Entrance;
+use bramah_server_front::dns_directory;
+use bramah_server_front::observer::Observer;
+use bramah_server_front::process::memory_limit::gauge;
+use bramah_server_port::within_descriptors;
 use bramah_wire::transport::Transport;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::STOP_LIMIT;
 use super::config::{ServerConfig, cell_config};
 use super::services::{Services, listen, listen_error};
 use super::threads::{Ending, Instructions, Thread};
-use crate::audit::{AuditLog, AuditOptions, Origin};
-use crate::backups;
-use crate::front::dns_directory;
-use crate::front::observer::Observer;
 use crate::options::ServerOptions;
-use crate::port::within_descriptors;
-use crate::process::memory_limit::gauge;
 use crate::traces::{Exporting, TraceOptions};
 
 /// A running replica. Dropping it has the same effect as [`Server::kill`].
@@ -34,7 +36,7 @@ pub struct Server {
     consensus: Thread,
     front: Thread,
     /// Scheduled backups, if there are any.
-    backups: Option<(Thread, backups::BackupSchedule)>,
+    backups: Option<(Thread, BackupSchedule)>,
     audit: Option<AuditLog>,
 }
 
@@ -51,7 +53,19 @@ impl Server {
     ///
     /// # Errors
     /// As for [`Server::start`], and if a certificate or the audit log cannot be used.
-    pub async fn start_with(mut config: ServerConfig, options: ServerOptions) -> Result<Server, StartError> {
+    pub async fn start_with(config: ServerConfig, options: ServerOptions) -> Result<Server, StartError> {
+        Self::starting(config, options).await
+    }
+
+    /// Boxed, so that only this crate compiles the replica.
+    fn starting(
+        config: ServerConfig,
+        options: ServerOptions,
+    ) -> BoxFuture<'static, Result<Server, StartError>> {
+        Box::pin(Self::start_threads(config, options))
+    }
+
+    async fn start_threads(mut config: ServerConfig, options: ServerOptions) -> Result<Server, StartError> {
         config.max_connections = within_descriptors(config.max_connections);
         let (clients, peers) = (options.client_transport()?, options.peer_transport(&config.cell)?);
         let audit = options.audit.as_ref().map(|audit| open_audit(audit, &config)).transpose()?;
@@ -95,7 +109,14 @@ impl Server {
         config: &ServerConfig,
         options: &ServerOptions,
     ) -> Result<RestorePart, StartError> {
-        roll_call(&cell_config(config), &options.peer_transport(&config.cell)?).await
+        Self::calling_roll(cell_config(config), options.peer_transport(&config.cell)?).await
+    }
+
+    fn calling_roll(
+        config: CellConfig,
+        peers: Arc<dyn Transport>,
+    ) -> BoxFuture<'static, Result<RestorePart, StartError>> {
+        Box::pin(async move { roll_call(&config, &peers).await })
     }
 
     /// The address of the client port.
@@ -142,7 +163,11 @@ impl Server {
         self.consensus.kill_blocking();
     }
 
-    async fn end(self, ending: Ending) {
+    fn end(self, ending: Ending) -> BoxFuture<'static, ()> {
+        Box::pin(self.end_threads(ending))
+    }
+
+    async fn end_threads(self, ending: Ending) {
         let Server { cell, consensus, front, backups, audit, .. } = self;
         if ending == Ending::Stop {
             cell.hand_over().await;
@@ -224,12 +249,12 @@ async fn start_front(
     cell: Cell,
     instructions: Instructions,
 ) -> Result<((SocketAddr, Vec<SocketAddr>), impl Future<Output = ()>), StartError> {
-    let mut listeners = vec![listen(&*transport, &config.clients_listen).await?];
+    let clients = listen(&*transport, &config.clients_listen).await?;
+    let address = clients.local_address().map_err(|error| listen_error(&config.clients_listen, error))?;
+    let mut listeners = vec![(Entrance::Clients, clients)];
     if let Some(address) = &services.etcd.listen {
-        listeners.push(listen(&*transport, address).await?);
+        listeners.push((Entrance::Etcd, listen(&*transport, address).await?));
     }
-    let address =
-        listeners[0].local_address().map_err(|error| listen_error(&config.clients_listen, error))?;
     let exporting = traces.map(|(options, spans)| export(&options, spans, &config)).transpose()?;
     let dns = match config.dns {
         Some(settings) => Some(start_dns(settings, &cell).await?),
@@ -237,7 +262,7 @@ async fn start_front(
     };
     let dns_addresses = dns.as_ref().map_or_else(Vec::new, |dns| dns.addresses().to_vec());
     Ok(((address, dns_addresses), async move {
-        let serving = services.serve(cell.clone(), listeners, instructions.clone().map(drop));
+        let serving = services.serve(cell.clone(), listeners, instructions.clone().map(drop).boxed());
         let mut serving = std::pin::pin!(cell.supervise("the client port", serving));
         tokio::select! {
             // First, because `serving` ends by the same instruction.

@@ -4,28 +4,31 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bramah_cell::{Cell, StartError, WallClock};
+use bramah_server_etcd::{EtcdFront, EtcdOptions};
+use bramah_server_front::admission::Admission;
+use bramah_server_front::backups::BackupReports;
+use bramah_server_front::calls::Front;
+use bramah_server_front::connection::Entrance;
+use bramah_server_front::dialer::Dialer;
+use bramah_server_front::identity::authenticator::{Authenticator, Policy};
+use bramah_server_front::identity::token_keys::TokenKeys;
+use bramah_server_front::observer::Observer;
+use bramah_server_front::overview::Overview;
+use bramah_server_front::process::memory_limit::gauge;
+use bramah_server_front::protocol::Protocol;
+use bramah_server_front::status::StatusSources;
+use bramah_server_front::warnings::Warnings;
+use bramah_server_grpc::Grpc;
+use bramah_server_http::{Context, HttpOptions, Router};
+use bramah_server_mirrors::MirrorFront;
+use bramah_server_port::{Door, Ports};
 use bramah_wire::transport::{Listener, Transport};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::config::ServerConfig;
-use crate::admission::Admission;
-use crate::backups::BackupReports;
-use crate::etcd::Etcd;
-use crate::front::calls::Front;
-use crate::front::observer::Observer;
-use crate::front::status::StatusSources;
-use crate::http::HttpOptions;
-use crate::identity::authenticator::{Authenticator, Policy};
-use crate::identity::token_keys::TokenKeys;
-use crate::mirrors::{Dialer, Mirrors};
-use crate::options::{EtcdOptions, ServerOptions};
-use crate::overview::Overview;
-use crate::port::Port;
-use crate::process::memory_limit::gauge;
-use crate::upkeep;
-use crate::warnings::Warnings;
+use crate::options::ServerOptions;
 
 /// The services of a replica before they start.
 pub(super) struct Services {
@@ -78,7 +81,7 @@ impl Services {
                 client_rate: options.http_client_rate,
             },
             etcd: options.etcd.clone(),
-            dialer: Dialer::new(options),
+            dialer: options.dialer(),
         })
     }
 
@@ -87,13 +90,13 @@ impl Services {
     pub(super) async fn serve(
         self,
         cell: Cell,
-        listeners: Vec<Box<dyn Listener>>,
-        stopping: impl Future<Output = ()>,
+        listeners: Vec<(Entrance, Box<dyn Listener>)>,
+        stopping: BoxFuture<'static, ()>,
     ) {
         let Services { identity, admission, trusted_proxies, mut sources, observer, http, etcd, dialer } =
             self;
-        sources.etcd_port =
-            listeners.get(1).and_then(|it| it.local_address().ok()).map_or(0, |address| address.port());
+        let for_etcd = listeners.iter().find(|(entrance, _)| *entrance == Entrance::Etcd);
+        sources.etcd_port = for_etcd.and_then(|(_, it)| it.local_address().ok()).map_or(0, |it| it.port());
         let spawn = |name, task: BoxFuture<'static, ()>| drop(tokio::spawn(cell.supervise(name, task)));
         spawn("events", cell.dispatch_events().boxed());
         spawn("token keys", Arc::clone(&identity.keys).follow().boxed());
@@ -113,13 +116,36 @@ impl Services {
         if front.sources.process != 0 {
             tokio::spawn(Arc::clone(&overview).record());
         }
-        let etcd = Etcd::start(Arc::clone(&front), Arc::clone(&overview), etcd, http.tls, dialer.clone());
-        spawn("the move from etcd", crate::etcd::carry_out_move(Arc::clone(&etcd)).boxed());
-        spawn("upkeep of the keyspace", upkeep::keep_up(Arc::clone(&etcd)).boxed());
-        let mirrors = Arc::new(Mirrors::new(Arc::clone(&front), dialer));
-        spawn("mirrors", Arc::clone(&mirrors).follow_all().boxed());
+        let etcd = Arc::new(EtcdFront::start(
+            Arc::clone(&front),
+            Arc::clone(&overview),
+            etcd,
+            http.tls,
+            dialer.clone(),
+        ));
+        let mirrors = Arc::new(MirrorFront::start(&front, dialer));
         spawn("the map of cells", Arc::clone(&front).notice_map().boxed());
-        Port { front, etcd, overview, mirrors, http, trusted_proxies, stop }.serve(listeners, stopping).await;
+        let grpc = Arc::new(Grpc::start(&front));
+        let ports = Ports::new(Arc::clone(&front), http.max_connections, trusted_proxies);
+        let context = Context::new(
+            front,
+            etcd.clone(),
+            mirrors.clone(),
+            overview,
+            ports.traffic(),
+            ports.crowding(),
+            http,
+        );
+        let http = Arc::new(Router::new(context));
+        let protocols = |entrance| -> Vec<Arc<dyn Protocol>> {
+            match entrance {
+                Entrance::Clients | Entrance::Etcd => {
+                    vec![etcd.clone(), mirrors.clone(), grpc.clone(), http.clone()]
+                }
+            }
+        };
+        let door = |(entrance, listener)| Door { entrance, listener, protocols: protocols(entrance) };
+        ports.serve(listeners.into_iter().map(door).collect(), stopping, stop).await;
     }
 }
 

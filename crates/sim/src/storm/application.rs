@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use bramah_checkers::history::Recorder;
 use bramah_client::{Client, ClientBuilder, Route};
 use bramah_wire::transport::Transport;
 use rand::RngExt;
@@ -13,7 +14,6 @@ use super::journal::Journal;
 use super::key::Key;
 use super::observations::Observations;
 use super::watch::Watch;
-use crate::history::Recorder;
 
 /// The principal of all applications, which may read what ACLs hide from others.
 pub(super) const OWNER: &str = "owner";

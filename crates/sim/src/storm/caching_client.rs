@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bramah_checkers::history::{Answer, Call, Contents, Outcome, Refusal};
 use bramah_client::{Cache, Client, Error, Route, Stat};
 use bramah_machine::planted::{self, Bug};
 use rand::rngs::StdRng;
@@ -11,7 +12,6 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
 
 use super::application::{Application, OWNER};
-use crate::history::{Answer, Call, Contents, Outcome, Refusal};
 
 pub(super) const DIRECTORY: &str = "/cached";
 pub(super) const FILES: u64 = 4;

@@ -1,9 +1,8 @@
 //! Describes each change with the same text, whether it comes from a replica or from the client library.
 
+use bramah_checkers::check::events;
 use bramah_client::{Change as Told, Event as ToldEvent};
 use bramah_machine::{Change, Event, NodeKind};
-
-use crate::check::events;
 
 /// A change as a replica reports it.
 pub(super) fn by_replica(event: &Event) -> events::Change {

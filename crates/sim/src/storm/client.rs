@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bramah_checkers::history::{Answer, Begun, Call, Outcome};
 use bramah_client::{Client, Route, SessionEvent};
 use bramah_server::{CellProxy, CellProxyConfig};
 use rand::rngs::StdRng;
@@ -12,7 +13,6 @@ use rand::{RngExt, SeedableRng};
 
 use super::application::Application;
 use super::{caller, keyspace, locks};
-use crate::history::{Answer, Begun, Call, Outcome};
 
 /// Number of calls under way in one process.
 const WORKERS: u64 = 3;

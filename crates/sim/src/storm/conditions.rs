@@ -1,7 +1,8 @@
 //! Derives the conditions for the checker of liveness from the faults that are active.
 
+use bramah_checkers::check::liveness::{Conditions, Health, Reach, Sample};
+
 use super::Storm;
-use crate::check::liveness::{Conditions, Health, Reach, Sample};
 use crate::engine::Pace;
 use crate::engine::network::{Link, Lookup};
 

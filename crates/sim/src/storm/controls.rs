@@ -261,7 +261,7 @@ impl Storm {
 
     /// Two runs have this number in common only if packets arrived at the same times, the same bytes were
     /// written, and clients got the same answers.
-    pub(super) fn fingerprint(&self, history: &crate::history::History) -> u64 {
+    pub(super) fn fingerprint(&self, history: &bramah_checkers::history::History) -> u64 {
         let mut all = XxHash3_64::with_seed(self.engine.fingerprint());
         self.replicas.iter().for_each(|replica| all.write_u64(replica.disk.fingerprint()));
         all.write(format!("{history:?}").as_bytes());

@@ -1,9 +1,9 @@
 //! Measures how long clients are not served when a leader crashes.
 
+use bramah_checkers::history::{Answer, Call, Outcome};
 use rand::RngExt;
 
 use super::{START_UP_MS, Storm};
-use crate::history::{Answer, Call, Outcome};
 
 /// How long the cell may take to recover between two crashes, in milliseconds.
 const WHOLE_LIMIT_MS: u64 = 30_000;

@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
+use bramah_checkers::check::keyspace::{Request, Step};
 use bramah_etcd::keyspace::{Error, KeyRange};
 use bramah_etcd::{Code, Status};
 
@@ -10,7 +11,6 @@ use super::application::Application;
 use super::keyspace::Connection;
 use super::replica::MEMORY_TICK_MS;
 use super::{StartMode, Storm};
-use crate::check::keyspace::{Request, Step};
 
 const VALUE_BYTES: u64 = 16 << 10;
 /// There is room for about this many values.

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bramah_checkers::check::keyspace::{
+    self, Call, Change, Compaction, Message, Outcome, Records, Request, Revision, Watch,
+};
+use bramah_checkers::check::{Report, sessions};
 use bramah_etcd::keyspace::Keyspace;
 use parking_lot::Mutex;
 
-use crate::check::keyspace::{
-    self, Call, Change, Compaction, Message, Outcome, Records, Request, Revision, Watch,
-};
-use crate::check::{Report, sessions};
 use crate::engine::now_ns;
 
 const NS_PER_SECOND: u64 = 1_000_000_000;

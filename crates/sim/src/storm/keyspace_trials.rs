@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bramah_checkers::check::keyspace::{Request, Step};
 use bramah_etcd::Status;
 use bramah_etcd::keyspace::{KeyRange, SINCE_VERSION};
 use bytes::Bytes;
@@ -12,7 +13,6 @@ use tokio::time::sleep;
 use super::application::Application;
 use super::keyspace::{ALL_KEYS, Connection, Watches};
 use super::{Replica, Storm};
-use crate::check::keyspace::{Request, Step};
 
 /// How long a client may take in a healthy cell.
 const CLIENT_LIMIT_MS: u64 = 60_000;

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use bramah_checkers::check::liveness::{self, Bounds};
 use rand::RngExt;
 
 use super::probes::{self, Successes};
 use super::timeline::Kind;
 use super::{Fault, Storm};
-use crate::check::liveness::{self, Bounds};
 use crate::engine::Pace;
 use crate::engine::network::{Counts, Link};
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bramah_checkers::check::locks::Delay;
 use bramah_client::Route;
 use bramah_machine::{Path, SessionId, State};
 use rand::SeedableRng;
@@ -10,7 +11,6 @@ use rand::rngs::StdRng;
 use super::Storm;
 use super::application::{Application, OWNER};
 use super::observations::LOCK_DELAY_MS;
-use crate::check::locks::Delay;
 
 const LOCK: &str = "/delayed-lock";
 /// Short, so that the storm does not wait long for the end of the dead holder's session.

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bramah_checkers::check::locks::Hold;
 use bramah_client::{Client, Error, Handle, IncrementOptions, Lock, LockStatus, TxnOp};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::application::Application;
 use super::observations::{LOCK_DELAY_MS, PAIR, lock, now_ns};
-use crate::check::locks::Hold;
 
 /// How long to wait for a lock.
 const PATIENCE: Duration = Duration::from_secs(8);

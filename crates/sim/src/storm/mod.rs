@@ -56,15 +56,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use application::Application;
 use bramah_cell::{Cell, Change};
+use bramah_checkers::check::digests;
+use bramah_checkers::history::Recorder;
 use bramah_wire::limits::DEFAULT_PRIORITY;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::check::digests;
 use crate::engine::{Engine, HostId, Pace, network::Link};
-use crate::history::Recorder;
-use application::Application;
 pub(crate) use cells::{DEAD_CELL, Incident, LIVE_MOVE};
 pub(crate) use disasters::Loss;
 pub use fault::Fault;

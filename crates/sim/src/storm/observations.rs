@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bramah_checkers::check::Report;
+use bramah_checkers::check::locks::{Delay, Hold, Sample, check_delays, check_holds, check_queues};
 use bramah_machine::{Path, SessionId, State};
 use parking_lot::Mutex;
 
-use crate::check::Report;
-use crate::check::locks::{Delay, Hold, Sample, check_delays, check_holds, check_queues};
 use crate::engine;
 
 /// Number of locks that applications use.

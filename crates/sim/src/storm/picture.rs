@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use bramah_checkers::history::{Answer, Operation, Outcome};
+
 use super::Report;
 use super::timeline::{Kind, Note};
-use crate::history::{Answer, Operation, Outcome};
 
 const LEFT: f64 = 110.0;
 const WIDTH: f64 = 1_200.0;
@@ -155,5 +156,5 @@ fn histogram(svg: &mut String, report: &Report, top: f64) {
 }
 
 fn is_answered(operation: &Operation) -> bool {
-    matches!(&operation.outcome, Outcome::Answered(answer) if !matches!(answer, Answer::Refused(crate::history::Refusal::Unexpected { .. })))
+    matches!(&operation.outcome, Outcome::Answered(answer) if !matches!(answer, Answer::Refused(bramah_checkers::history::Refusal::Unexpected { .. })))
 }

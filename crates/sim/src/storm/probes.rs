@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_checkers::check::liveness::Served;
+use bramah_checkers::history::{Answer, Call, Contents, Outcome, Refusal};
 use bramah_wire::v1;
 use bramah_wire::v1::operation::Operation;
 use parking_lot::Mutex;
 
 use super::application::{Application, OWNER};
 use super::caller::Caller;
-use crate::check::liveness::Served;
 use crate::engine::now_ms;
-use crate::history::{Answer, Call, Contents, Outcome, Refusal};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// More than a link passes that drops large packets.

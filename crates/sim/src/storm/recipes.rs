@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use bramah_checkers::check::keyspace::RECIPES;
 use bramah_etcd::{Client, Status, methods, pb};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -13,7 +14,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Storm;
 use super::application::{Application, OWNER};
-use crate::check::keyspace::RECIPES;
 
 const CONTENDERS: u64 = 3;
 const TTL_S: i64 = 8;

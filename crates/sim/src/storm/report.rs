@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_checkers::check::{digests, exactly_once, linear, sessions};
+use bramah_checkers::history::{Counts, History};
 use serde::Serialize;
 
 use super::Storm;
 use super::client::{KEYS, counter};
 use super::timeline::Note;
-use crate::check::{digests, exactly_once, linear, sessions};
-use crate::history::{Counts, History};
 
 /// How long after its lease a session may still exist: each change of leader gives it a full lease again.
 const LATEST_END: Duration = Duration::from_secs(120);

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::{Cell, ReplicaId};
+use bramah_checkers::check::{events, sessions};
+use bramah_checkers::history::History;
 use bramah_machine::State;
 use parking_lot::Mutex;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::change_text;
 use super::timeline::{Kind, Timeline};
-use crate::check::{events, sessions};
 use crate::engine;
-use crate::history::History;
 
 /// How often the sessions of a replica are checked.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -66,7 +66,11 @@ impl Watch {
     }
 
     /// Checks the events and sessions that were recorded so far.
-    pub(super) fn check(&self, history: &History, rules: sessions::Rules) -> [crate::check::Report; 2] {
+    pub(super) fn check(
+        &self,
+        history: &History,
+        rules: sessions::Rules,
+    ) -> [bramah_checkers::check::Report; 2] {
         let seen = self.0.lock();
         let changes = events::all_changes(&seen.changes, history, &seen.watchers);
         [events::check(&changes, &seen.watchers), sessions::check(&seen.sessions, rules)]

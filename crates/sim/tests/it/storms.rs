@@ -3,7 +3,10 @@
 use std::process::Command;
 use std::thread;
 
-use crate::linear_exhaustive::is_full;
+/// Whether `cargo xtask test --full` runs.
+fn is_full() -> bool {
+    std::env::var_os("BRAMAH_FULL_TESTS").is_some()
+}
 
 fn storm(seed: u64, more: &[&str]) -> serde_json::Value {
     let output = Command::new(env!("CARGO_BIN_EXE_bramah-storm"))

@@ -6,8 +6,8 @@ use std::process::{ExitStatus, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use bramah_checkers::check::digests;
 use bramah_client::{Client, ClientBuilder, ReplicaStatus, Route};
-use bramah_sim::check::digests;
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use bramah_checkers::history::{Answer, Call, Contents, Outcome, Recorder};
 use bramah_client::{Client, Error};
-use bramah_sim::history::{Answer, Call, Contents, Outcome, Recorder};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;

@@ -6,9 +6,9 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bramah_checkers::check::{Report, digests, exactly_once, linear};
+use bramah_checkers::history::{Answer, Call, History, Operation, Outcome, Recorder};
 use bramah_client::Client;
-use bramah_sim::check::{Report, digests, exactly_once, linear};
-use bramah_sim::history::{Answer, Call, History, Operation, Outcome, Recorder};
 
 use super::load::{COUNTERS, FILES, counter, file};
 use super::tool::say;

@@ -25,8 +25,10 @@ use crate::snapshot::snapshot_of;
 /// The versions of which a program was released.
 const RELEASED: [u32; 4] = [1, 4, 5, 6];
 
+type Tell = fn() -> History;
+
 /// The files with what a version added, and the history that each was recorded from.
-const ADDITIONS: [(&str, fn() -> History); 2] =
+const ADDITIONS: [(&str, Tell); 2] =
     [("version-5-additions", version_5::told), ("version-6-additions", version_6::told)];
 
 /// The replica that gets the replies of the keyspace.

@@ -1,5 +1,6 @@
 //! The clients that change the sources of mirrors, and read their writes from the copies.
 
+use bramah_checkers::check::keyspace::{Request, Step};
 use bramah_client::{Client, Error, Guard, Route, TxnOp};
 use bramah_etcd::keyspace::KeyRange;
 use bytes::Bytes;
@@ -8,7 +9,6 @@ use rand::{RngExt, SeedableRng};
 
 use super::mirrored::{COPY, MirrorRecords, SOURCE, STEP, changes_after, contents, parse_step};
 use super::{is_transient, pause, persist};
-use crate::check::keyspace::{Request, Step};
 use crate::storm::application::Application;
 use crate::storm::keyspace::Connection;
 

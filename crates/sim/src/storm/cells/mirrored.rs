@@ -6,14 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bramah_checkers::check::Report;
+use bramah_checkers::check::mirrors::{self, Contents, Sample};
 use bramah_client::Mirrored;
 use bramah_etcd::keyspace::KeyRange;
 use bramah_machine::{Kind, Path, State};
 use bytes::Bytes;
 use parking_lot::Mutex;
-
-use crate::check::Report;
-use crate::check::mirrors::{self, Contents, Sample};
 
 /// The directory or prefix at the source, and that of the copy.
 pub(super) const SOURCE: &str = "/source";

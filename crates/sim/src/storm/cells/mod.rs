@@ -26,13 +26,14 @@ use self::mount_clients::{COUNTERS, Caller, MOUNTED, Rounds, counter, directory}
 pub(crate) use self::moving::LIVE_MOVE;
 pub(crate) use self::regions::Incident;
 pub(super) use self::regions::Regions;
+use bramah_checkers::check::{self, digests, exactly_once};
+use bramah_checkers::history::Outcome;
+
 use self::switches::Switches;
 use super::application::Application;
 use super::timeline::Kind;
 use super::{CONVERGENCE_LIMIT_MS, Fault, Plan, Replica, Report, Storm, report};
-use crate::check::{self, digests, exactly_once};
 use crate::engine::HostId;
-use crate::history::Outcome;
 
 /// The fault that gives a storm several cells.
 pub(crate) const DEAD_CELL: &str = "dead cell";

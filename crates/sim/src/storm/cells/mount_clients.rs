@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use bramah_checkers::history::{Call, Outcome};
 use bramah_client::{Client, Error, Route};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -15,7 +16,6 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::{CELLS, pause, persist};
-use crate::history::{Call, Outcome};
 use crate::storm::application::Application;
 use crate::storm::locks;
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bramah_checkers::history::Outcome;
 use bramah_client::Route;
 use futures_util::future::join_all;
 use rand::rngs::StdRng;
@@ -11,7 +12,6 @@ use tokio::time::sleep;
 use super::mount_clients::{COUNTERS, Caller, counter};
 use super::{CELLS, DEAD_CELL};
 use crate::engine::now_ms;
-use crate::history::Outcome;
 use crate::storm::Storm;
 use crate::storm::application::Application;
 use crate::storm::timeline::Kind;

@@ -20,12 +20,13 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 pub(super) use self::subscriber::Subscriber;
+use bramah_checkers::check::digests;
+
 use super::application::{Application, OWNER};
 use super::disk::HostDisk;
 use super::holders::{Holder, Way};
 use super::replica::ONLY_CELL;
 use super::{CONVERGENCE_LIMIT_MS, Fault, LONGEST_LEASE_MS, Plan, Replica, Report, StartMode, Storm, report};
-use crate::check::digests;
 
 /// Each fault strikes once for this many of the plan's seconds.
 const SECONDS_A_ROUND: u64 = 15;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use bramah_checkers::check::keyspace::{Outcome, Reply, Request};
 use bramah_etcd::keyspace::Error;
 use bramah_etcd::{Client, Code, Status, methods, pb};
 use tokio::time::{sleep, timeout};
 
 use super::messages;
-use crate::check::keyspace::{Outcome, Reply, Request};
 use crate::storm::application::{Application, OWNER};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);

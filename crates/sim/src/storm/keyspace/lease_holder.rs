@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bramah_checkers::check::keyspace::{Request, Step};
 use bramah_etcd::{Status, methods, pb};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::connection::Connection;
-use crate::check::keyspace::{Request, Step};
 use crate::engine::now_ns;
 use crate::storm::application::Application;
 

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bramah_checkers::check::keyspace::{Request, Step};
 use bramah_etcd::moving::{Upstream, fence};
 use bramah_etcd::{Status, methods, pb};
 use tokio::time::sleep;
 
 use super::Connection;
-use crate::check::keyspace::{Request, Step};
 use crate::engine::now_ns;
 use crate::storm::application::Application;
 

@@ -1,13 +1,12 @@
 //! Translates between the records of the checker and the messages of etcd.
 
+use bramah_checkers::check::keyspace::{Reply, Request, Step, WatchOptions};
 use bramah_etcd::keyspace::KeyRange;
 use bramah_etcd::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use bramah_etcd::pb::request_op::Request as Operation;
 use bramah_etcd::pb::response_op::Response;
 use bramah_etcd::pb::watch_create_request::FilterType;
 use bramah_etcd::{Client, Status, methods, pb};
-
-use crate::check::keyspace::{Reply, Request, Step, WatchOptions};
 
 /// Sends a single step as a call of its own kind, and anything else as a transaction.
 pub(super) async fn send(client: &Client, request: &Request) -> Result<Reply, Status> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bramah_checkers::check::keyspace::{Message, Watch, WatchOptions};
 use bramah_etcd::pb::watch_request::RequestUnion;
 use bramah_etcd::{Code, Requests, Responses, Status, methods, pb};
 use rand::RngExt;
@@ -11,7 +12,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::connection::Connection;
 use super::{messages, worker};
-use crate::check::keyspace::{Message, Watch, WatchOptions};
 use crate::storm::application::Application;
 use crate::storm::journal::Journal;
 

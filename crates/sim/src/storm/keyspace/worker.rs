@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use bramah_checkers::check::keyspace::{Request, Step};
 use bramah_etcd::keyspace::KeyRange;
 use bytes::Bytes;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::connection::Connection;
-use crate::check::keyspace::{Request, Step};
 use crate::storm::application::Application;
 use crate::storm::locks::pause;
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use bramah_checkers::check::keyspace::{Request, Step};
 use bramah_etcd::keyspace::{ImportStep, Keyspace, Totals};
 use bramah_etcd::methods::IMPORT;
 use bramah_etcd::moving::{Order, Phase};
@@ -20,7 +21,6 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 
 use super::{NORTH, WEST, pause};
-use crate::check::keyspace::{Request, Step};
 use crate::storm::application::Application;
 use crate::storm::disk::HostDisk;
 use crate::storm::keyspace::{self, ALL_KEYS, Connection};

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bramah_checkers::check::keyspace::{Request, Step};
 use bramah_client::{Client, LockStatus, Route};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -9,7 +10,6 @@ use tokio::time::sleep;
 
 use super::super::pause;
 use super::record::{Activity, Begun, Number, Record};
-use crate::check::keyspace::{Request, Step};
 use crate::storm::application::Application;
 use crate::storm::keyspace::Connection;
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bramah_checkers::check::keyspace::{Request, Step};
 use bramah_client::{Client, Error, MirrorState, Mirrored, Route};
 use bramah_etcd::keyspace::KeyRange;
 use rand::SeedableRng;
@@ -9,7 +10,6 @@ use rand::rngs::StdRng;
 
 use super::super::{EAST, WEST, persist, switches};
 use super::clients::{APP, SHARED};
-use crate::check::keyspace::{Request, Step};
 use crate::storm::application::Application;
 use crate::storm::keyspace::Connection;
 

@@ -1,0 +1,154 @@
+//! Identifies the caller of a call, and refuses one that may not make it before its request is read.
+
+use std::time::Duration;
+
+use bramah_etcd::{Code, Method, Status};
+use bramah_machine::State;
+use bramah_machine::internal::FENCED;
+use bramah_machine::keyspace::{Error, Token};
+use bramah_machine::mirror::Scope;
+use bramah_server_front::connection::{Connection, Entrance};
+use bramah_server_front::identity::authenticator::{STRANGER, etcd_token};
+use http::HeaderMap;
+use tokio::time::timeout;
+
+use crate::caller::Caller;
+use crate::service::{Etcd, Handler};
+
+/// How long a caller that needs a leader waits for one when its call begins. Most elections take less.
+const LEADER_LIMIT: Duration = Duration::from_secs(1);
+
+const DENIED_BY_ACL: Status = Status::of(
+    Code::PermissionDenied,
+    "etcdserver: permission denied: this cell uses ACLs, and /acl/etcd does not list the caller",
+);
+const DENIED_BY_MIRROR_OR_ACL: Status = Status::of(
+    Code::PermissionDenied,
+    "etcdserver: permission denied: the key is in a read-only mirror, or /acl/etcd does not list the caller",
+);
+const LOCKS_DELAYED: Status = Status::of(
+    Code::Unavailable,
+    "etcdserver: this cell was restored or rolled back, and grants no locks until its lock-delay is over",
+);
+const LOCKS_CONTESTED: Status = Status::of(
+    Code::Unavailable,
+    "etcdserver: another cell may grant the locks and leases of this key; see `bramah status`",
+);
+
+impl Etcd {
+    /// A token of the cell counts first, then one of etcd's Auth, then the certificate.
+    pub(crate) async fn identify(
+        &self,
+        headers: &HeaderMap,
+        connection: &Connection,
+    ) -> Result<Caller, Status> {
+        let (authenticator, shown) = (&self.front.authenticator, etcd_token(headers));
+        let identify = |token| authenticator.identify_anybody(token, &connection.certified);
+        let of_cell =
+            shown.filter(|_| authenticator.accepts_tokens()).and_then(|text| identify(Some(text)).ok());
+        let token = match shown.filter(|_| of_cell.is_none()) {
+            Some(text) => Some(Box::pin(self.verify(text)).await?),
+            None => None,
+        };
+        let identity = of_cell.map_or_else(|| identify(None), Ok);
+        let asks = |name| headers.get(name).is_some_and(|value| value == "true");
+        Ok(Caller {
+            identity: identity.map_err(|failure| Status::new(Code::Unauthenticated, failure.message))?,
+            token,
+            address: Some(connection.remote),
+            memory: connection.memory.clone(),
+            is_at_etcd_port: connection.entrance == Entrance::Etcd,
+            needs_leader: asks("hasleader") || asks("grpc-metadata-hasleader"),
+        })
+    }
+
+    async fn verify(&self, text: &str) -> Result<Token, Status> {
+        let now = self.front.sources.clock.now_ms() / 1_000;
+        let key = || self.front.cell.read(|state| state.keyspace().auth().token_key().copied());
+        let check = || self.tokens.verify(&key()?, text, now);
+        if let Some(token) = check() {
+            return Ok(token);
+        }
+        // Another replica may have signed it with a key that has not arrived here yet.
+        self.barrier().await?;
+        Ok(check().unwrap_or(Token { user: String::new(), revision: 0 }))
+    }
+
+    /// Names the cause of a refusal that etcd does not have.
+    pub(crate) fn explained(&self, status: Status) -> Status {
+        let is_denied = status == Error::PermissionDenied.into();
+        if !is_denied && status != Error::TooManyRequests.into() {
+            return status;
+        }
+        let cause = |state: &State| match is_denied {
+            true if state.keyspace().auth().is_enabled() || state.keyspace_is_open() => None,
+            true if state.mirrors().any(|it| matches!(it.target, Scope::Keys(_))) => {
+                Some(DENIED_BY_MIRROR_OR_ACL)
+            }
+            true => Some(DENIED_BY_ACL),
+            false if state.is_fenced() => {
+                Some(Status::new(Code::Unavailable, format_args!("etcdserver: {FENCED}")))
+            }
+            false if state.delays_all_locks() || state.rollback_delay().is_some() => Some(LOCKS_DELAYED),
+            false => state.has_contested_locks().then_some(LOCKS_CONTESTED),
+        };
+        self.front.cell.read(cause).unwrap_or(status)
+    }
+}
+
+impl Handler {
+    pub(crate) async fn admit(&self, method: Method) -> Result<(), Status> {
+        let (front, caller) = (&self.etcd.front, &self.caller);
+        if front.authenticator.is_stranger(&caller.identity)
+            && !matches!(method, Method::Authenticate | Method::AuthStatus)
+        {
+            Box::pin(self.require_user()).await?;
+        }
+        // A lease must not end because its client is too busy.
+        if method != Method::LeaseKeepAlive {
+            let turn = front.admission.rates.wait(&caller.identity.principal, caller.user()).await;
+            let refused = |why| {
+                Status::new(Code::ResourceExhausted, format_args!("etcdserver: too many requests: {why}"))
+            };
+            turn.map_err(|failure| refused(failure.message))?;
+        }
+        if caller.needs_leader && self.etcd.leadership.borrow().leader.is_none() {
+            Box::pin(self.await_leader()).await?;
+        }
+        match method {
+            Method::Put | Method::Txn if self.etcd.hub.is_restricted() => {
+                Box::pin(self.permit(|_| Ok(()))).await?
+            }
+            Method::Import => {
+                let permit =
+                    |state: &State| state.permit_import(&caller.identity.principal, caller.token.as_ref());
+                Box::pin(self.check(permit)).await?
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Refuses a caller that has not signed in to etcd's Auth either.
+    async fn require_user(&self) -> Result<(), Status> {
+        let is_enabled = || self.cell().read(|state| state.keyspace().auth().is_enabled());
+        if self.caller.user().is_some() && !is_enabled() {
+            self.etcd.barrier().await?;
+        }
+        match (is_enabled(), self.caller.user(), &self.caller.token) {
+            (true, Some(_), _) => self.permit(|_| Ok(())).await,
+            (true, None, Some(_)) => Err(Error::InvalidToken.into()),
+            (true, None, None) => Err(Error::UserEmpty.into()),
+            (false, ..) => Err(Status::of(Code::Unauthenticated, STRANGER)),
+        }
+    }
+
+    /// Refuses a caller that needs a leader, unless one is found soon.
+    async fn await_leader(&self) -> Result<(), Status> {
+        let mut leadership = self.etcd.leadership.clone();
+        let is_hopeless = self.etcd.front.outage().is_some_and(|outage| outage.is_lasting);
+        let found = timeout(LEADER_LIMIT, leadership.wait_for(|now| now.leader.is_some()));
+        let is_found = !is_hopeless && found.await.is_ok_and(|found| found.is_ok());
+        if is_found { Ok(()) } else { Err(Status::NO_LEADER) }
+    }
+}

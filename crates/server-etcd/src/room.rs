@@ -1,0 +1,32 @@
+//! Whether a write fits into the keyspace, now or after the leader has compacted the history.
+
+use bramah_machine::keyspace::Operation;
+use bramah_machine::{HISTORY_VERSION, State};
+
+/// How large the history may be. It never takes the room that the next writes need.
+pub(crate) fn room_for_history(state: &State) -> u64 {
+    let keyspace = state.keyspace();
+    state.keyspace_quota().saturating_sub(keyspace.bytes() - keyspace.store().history_bytes()) / 2
+}
+
+/// When there is room for an operation.
+pub(crate) enum Fit {
+    Now,
+    AfterCompaction,
+    /// No compaction by the leader is certain to make room.
+    Never,
+}
+
+pub(crate) fn fit(state: &State, operation: &Operation) -> Fit {
+    let (keyspace, store) = (state.keyspace(), state.keyspace().store());
+    let Some(needed) = keyspace.most_growth(operation).filter(|_| keyspace.alarms().next().is_none()) else {
+        return Fit::Never;
+    };
+    let can_compact =
+        state.version() >= HISTORY_VERSION || store.compacted() < store.revision() || store.needs_sweeping();
+    match () {
+        () if keyspace.bytes() + needed <= state.keyspace_quota() => Fit::Now,
+        () if needed <= room_for_history(state) && can_compact => Fit::AfterCompaction,
+        () => Fit::Never,
+    }
+}

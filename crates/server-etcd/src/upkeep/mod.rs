@@ -1,0 +1,75 @@
+//! What the keyspace needs without a client. The leader ends `leases`, and compacts the `history`. Neither waits for the
+//! other.
+
+mod history;
+mod leases;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_cell::internal::while_leading;
+use bramah_machine::keyspace::Operation;
+use bramah_server_front::LOOK_EVERY;
+use bramah_server_front::warnings::room::HISTORY;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use self::history::Retention;
+use self::leases::Expiry;
+use crate::service::Etcd;
+
+/// How long the next step waits while writes are late.
+const MAX_STEP_PAUSE: Duration = Duration::from_millis(40);
+
+/// Runs for as long as it is polled.
+pub(crate) async fn keep_up(etcd: Arc<Etcd>) {
+    let (cell, retention) = (&etcd.front.cell, Mutex::new(Retention::new(&etcd.options)));
+    tokio::join!(
+        biased;
+        note_ages(&etcd, &retention),
+        while_leading(cell.leadership(), |_| end_leases(&etcd)),
+        while_leading(cell.leadership(), |_| compact_history(&etcd, &retention)),
+    );
+}
+
+/// Every replica does this, so that a new leader knows the ages of revisions, and each can warn.
+async fn note_ages(etcd: &Etcd, retention: &Mutex<Retention>) {
+    let front = &etcd.front;
+    loop {
+        let is_behind = !etcd.has_caught_up() || front.outage().is_some_and(|outage| outage.is_stall());
+        let warning = retention.lock().follow(&front.cell.view(), is_behind, Instant::now());
+        front.sources.warnings.room.note(HISTORY, warning);
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+async fn end_leases(etcd: &Arc<Etcd>) {
+    let mut expiry = Expiry::new(&etcd.front.cell);
+    loop {
+        take_step(etcd, expiry.next_step().await).await;
+    }
+}
+
+async fn compact_history(etcd: &Arc<Etcd>, retention: &Mutex<Retention>) {
+    let cell = &etcd.front.cell;
+    loop {
+        let state = cell.view();
+        let demands = retention.lock().demands(&state);
+        take_step(etcd, demands.next_step(cell, state).await).await;
+    }
+}
+
+/// Proposes the step that is due, and waits until it is time to look for the next one.
+async fn take_step(etcd: &Arc<Etcd>, step: Option<Operation>) {
+    let is_importing = || etcd.front.cell.read(|state| state.keyspace().is_importing());
+    if let Some(step) = step
+        && etcd.write_as_replica(step).await.is_ok()
+        && !is_importing()
+    {
+        // There may be more to do at once. The short pause lets the time of the cell advance.
+        sleep(Duration::from_millis(1)).await;
+        etcd.front.admission.congestion.wait(MAX_STEP_PAUSE).await;
+    } else {
+        sleep(LOOK_EVERY).await;
+    }
+}

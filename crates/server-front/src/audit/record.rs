@@ -1,0 +1,219 @@
+//! A record of the audit log, and its JSON.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bramah_etcd::escape;
+use bramah_machine::keyspace::KeyRange;
+use bramah_machine::{Path, Principal};
+use chrono::{DateTime, SecondsFormat};
+use serde::Serialize;
+
+use super::Origin;
+
+/// About how many bytes a record takes besides its paths.
+const RECORD_BYTES: usize = 300;
+
+/// Who sent a change.
+#[derive(Clone, Debug, Default)]
+pub struct Sender {
+    pub principal: Principal,
+    /// Where its connection comes from.
+    pub address: Option<SocketAddr>,
+    pub session: Option<u64>,
+    /// It uses the HTTP API, and not gRPC.
+    pub over_http: bool,
+}
+
+/// What a change does: never contents, values or secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Change {
+    pub operation: &'static str,
+    pub path: Option<Path>,
+    /// The handle through which the change was made.
+    pub handle: Option<u64>,
+    /// The members that the change concerns.
+    pub members: Vec<u64>,
+    /// The operations of a transaction.
+    pub parts: Vec<(&'static str, Path)>,
+    pub keyspace: Option<Box<KeyspaceChange>>,
+}
+
+/// What a change of the keyspace concerns. The names of these fields are public (docs/logging.md).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct KeyspaceChange {
+    /// The user of etcd's Auth who made it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The revision of the keyspace after it.
+    pub revision: i64,
+    /// What was done to which keys.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_ranges")]
+    pub keys: Vec<(&'static str, KeyRange)>,
+    /// The lease, the user or the role.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
+}
+
+impl KeyspaceChange {
+    /// Sets the names of the leases, users or roles, and returns the operation.
+    pub fn about(
+        &mut self,
+        names: impl IntoIterator<Item: ToString>,
+        operation: &'static str,
+    ) -> &'static str {
+        self.names = names.into_iter().map(|name| name.to_string()).collect();
+        operation
+    }
+}
+
+impl KeyspaceChange {
+    fn bytes(&self) -> usize {
+        let keys = self.keys.iter().map(|(_, range)| 96 + range.start.len() + range.end.len());
+        keys.chain(self.names.iter().chain(&self.user).map(String::len)).sum()
+    }
+}
+
+/// An acknowledged change.
+#[derive(Clone, Debug)]
+pub struct Record {
+    pub(crate) unix_ms: u64,
+    pub sender: Arc<Sender>,
+    /// The number of the call in its session. If a change was acknowledged twice, both records have it.
+    pub call: Option<u64>,
+    pub change: Change,
+    pub revision: Option<u64>,
+}
+
+impl Record {
+    /// About how much memory it takes.
+    pub(super) fn bytes(&self) -> usize {
+        let part = |(_, path): &(_, Path)| 64 + path.as_str().len();
+        let path = self.change.path.as_ref().map_or(0, |path| path.as_str().len());
+        RECORD_BYTES
+            + path
+            + self.change.parts.iter().map(part).sum::<usize>()
+            + 8 * self.change.members.len()
+            + self.change.keyspace.as_deref().map_or(0, KeyspaceChange::bytes)
+    }
+
+    /// Adds the line for this record.
+    pub(super) fn encode(&self, origin: &Origin, lines: &mut Vec<u8>) {
+        let Change { operation, path, handle, members, parts, keyspace } = &self.change;
+        let principal = self.sender.principal.name();
+        let line = Line {
+            time: rfc_3339(self.unix_ms),
+            cell: &origin.cell,
+            replica: origin.replica,
+            principal: Some(principal).filter(|name| !name.is_empty()),
+            address: self.sender.address,
+            session: self.sender.session,
+            call: self.call,
+            operation,
+            path: path.as_ref(),
+            handle: *handle,
+            members: members.clone(),
+            operations: parts.iter().map(|(operation, path)| Part { operation, path }).collect(),
+            revision: self.revision,
+            etcd: keyspace.as_deref(),
+            records: None,
+        };
+        push_line(lines, &line);
+    }
+}
+
+/// Adds the line that says how many records are missing here.
+pub(super) fn encode_lost(unix_ms: u64, records: u64, origin: &Origin, lines: &mut Vec<u8>) {
+    let line = Line {
+        time: rfc_3339(unix_ms),
+        cell: &origin.cell,
+        replica: origin.replica,
+        operation: "records_lost",
+        records: Some(records),
+        ..Line::default()
+    };
+    push_line(lines, &line);
+}
+
+fn push_line(lines: &mut Vec<u8>, line: &Line<'_>) {
+    // Text and numbers can always be written to memory.
+    if serde_json::to_writer(&mut *lines, line).is_ok() {
+        lines.push(b'\n');
+    }
+}
+
+/// The names of these fields are public (docs/logging.md).
+#[derive(Default, Serialize)]
+struct Line<'a> {
+    time: String,
+    cell: &'a str,
+    replica: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    principal: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    address: Option<SocketAddr>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    session: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    call: Option<u64>,
+    operation: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    path: Option<&'a Path>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    handle: Option<u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    members: Vec<u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    operations: Vec<Part<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    etcd: Option<&'a KeyspaceChange>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    records: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct Part<'a> {
+    operation: &'static str,
+    path: &'a Path,
+}
+
+fn as_ranges<S: serde::Serializer>(
+    keys: &[(&'static str, KeyRange)],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(keys.iter().map(|(operation, range)| {
+        let mut part = serde_json::json!({ "operation": operation, "key": escape::key(&range.start) });
+        if !range.is_key() {
+            part["range_end"] = escape::key(&range.end).into();
+        }
+        part
+    }))
+}
+
+/// The time that is this many milliseconds after the beginning of 1970, such as `2026-01-31T09:05:00.250Z`.
+fn rfc_3339(unix_ms: u64) -> String {
+    let time = DateTime::from_timestamp_millis(unix_ms.cast_signed()).unwrap_or_default();
+    time.to_rfc3339_opts(SecondsFormat::Millis, true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_those_of_the_calendar() {
+        for (unix_ms, text) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (951_782_399_999, "2000-02-28T23:59:59.999Z"),
+            (951_782_400_000, "2000-02-29T00:00:00.000Z"),
+            (951_868_800_000, "2000-03-01T00:00:00.000Z"),
+            (1_767_225_599_001, "2025-12-31T23:59:59.001Z"),
+            (1_767_225_600_000, "2026-01-01T00:00:00.000Z"),
+            (4_107_542_400_000, "2100-03-01T00:00:00.000Z"),
+        ] {
+            assert_eq!(rfc_3339(unix_ms), text);
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! Who a caller is, and for how long. gRPC, HTTP and etcd's protocol all ask [`authenticator`].
+//!
+//! `bramah-server` exports types of the first four modules, so the lints for a public API apply to them.
+
+#[warn(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs)]
+pub mod certificates;
+#[warn(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs)]
+pub mod authority;
+#[warn(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs)]
+pub mod principals;
+#[warn(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs)]
+pub mod revocation;
+pub mod token_keys;
+pub mod etcd_tokens;
+pub mod authenticator;
+
+use std::time::Duration;
+
+/// How often a replica looks for revoked tokens, and for keys that were added or removed.
+const CHECK_REVOKED: Duration = Duration::from_secs(1);

@@ -1,0 +1,53 @@
+//! What the protocols for clients and the duties of the leader share. It uses only the public interface of the cell.
+//!
+//! A front end implements [`protocol::Protocol`]. It authenticates callers with `identity`, and limits their request rates
+//! and memory with `admission`. `calls` executes single calls for gRPC and for the HTTP API. `translate` turns messages
+//! into commands, and outcomes into messages.
+//!
+//! **Unstable.** This is a part of `bramah-server`, which exports what programs may use. All else can change in any release.
+
+#![allow(
+    missing_docs,
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    reason = "the crate is unstable"
+)]
+
+pub mod process;
+pub mod identity;
+pub mod admission;
+pub mod backups;
+pub mod audit;
+pub mod encryption;
+pub mod warnings;
+pub mod metrics;
+pub mod keep_alive_batcher;
+pub mod expected_cell;
+pub mod dns_directory;
+pub mod connection;
+pub mod protocol;
+pub mod pinned;
+pub mod translate;
+pub mod watch_start;
+pub mod observer;
+mod batcher;
+pub mod members;
+pub mod status;
+pub mod opening;
+mod session_addresses;
+pub mod calls;
+pub mod other_sessions;
+pub mod grpc_callers;
+pub mod overview;
+pub mod dialer;
+pub mod etcd;
+pub mod mirrors;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod fuzz;
+
+use std::time::Duration;
+
+/// How often background tasks look for something to do. Following the log instead would cost every write something.
+pub const LOOK_EVERY: Duration = Duration::from_millis(250);

@@ -1,0 +1,98 @@
+//! The whole cell as one replica sees it: the status of all members, what is wrong, and the last minutes.
+
+mod round;
+mod history;
+mod status;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_machine::State;
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use self::history::History;
+pub use self::history::Sample;
+use self::round::Round;
+pub use self::status::{CellStatus, Member};
+use crate::calls::Front;
+
+/// How often the members are asked.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Asks the members at intervals, so that any number of dashboards cost them the same.
+pub struct Overview {
+    front: Arc<Front>,
+    history: Mutex<History>,
+    /// The time of the cell, and since when this replica has known it.
+    cell_time: Mutex<(u64, Instant)>,
+}
+
+impl Overview {
+    pub fn new(front: Arc<Front>) -> Self {
+        Self { front, history: Mutex::default(), cell_time: Mutex::new((0, Instant::now())) }
+    }
+
+    /// Asks the other members and answers them, until the replica stops.
+    pub async fn record(self: Arc<Self>) {
+        let mut requests = self.front.cell.report_requests();
+        let answering = async {
+            while let Some(answer) = requests.recv().await {
+                let _ = answer.send(self.front.status().await.encode_to_vec().into());
+            }
+        };
+        let asking = async {
+            let mut ticks = interval(INTERVAL);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            loop {
+                ticks.tick().await;
+                self.idle_ms();
+                let round = Round::ask(&self.front, INTERVAL).await;
+                self.history.lock().push(round);
+            }
+        };
+        tokio::select! {
+            _ = async { tokio::join!(answering, asking) } => {}
+            () = self.front.stopped() => {}
+        }
+    }
+
+    pub async fn status(&self) -> CellStatus {
+        if let Some(round) = &self.history.lock().newest {
+            return CellStatus::of(round);
+        }
+        CellStatus::of(&Round::ask(&self.front, INTERVAL).await)
+    }
+
+    /// Asks the members now. Returns those that answer, each with its first warning of this topic.
+    pub async fn warnings_about(&self, topic: &str) -> Vec<(u64, Option<String>)> {
+        let round = Round::ask(&self.front, INTERVAL).await;
+        let of_each = round.statuses().map(|status| {
+            (status.replica, status.warnings.iter().find(|it| it.about == topic).map(|it| it.text.clone()))
+        });
+        of_each.collect()
+    }
+
+    /// How long the time of the cell has stood still, to within [`INTERVAL`]. Only log entries advance it, so durations
+    /// that are shown to people need this in addition.
+    pub fn idle_ms(&self) -> u64 {
+        let (time_ms, mut known) = (self.front.cell.read(State::time_ms), self.cell_time.lock());
+        if known.0 != time_ms {
+            *known = (time_ms, Instant::now());
+        }
+        known.1.elapsed().as_millis() as u64
+    }
+
+    /// The port in `etcd.listen` of a member, which is 0 if it has none. `None` if the member has not told lately.
+    pub fn etcd_port_of(&self, replica: u64) -> Option<u16> {
+        let history = self.history.lock();
+        let status = history.newest.as_ref()?.statuses().find(|status| status.replica == replica)?;
+        status.etcd_port.try_into().ok()
+    }
+
+    /// The samples after a time of day, the oldest first.
+    pub fn samples_after(&self, time_ms: u64) -> Vec<Sample> {
+        self.history.lock().samples_after(time_ms)
+    }
+}

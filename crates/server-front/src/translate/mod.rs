@@ -1,0 +1,85 @@
+//! Translates between gRPC messages and the state machine: operations to commands, and outcomes, failures and
+//! events to messages.
+
+mod failures;
+mod names;
+mod operations;
+mod outcomes;
+mod events;
+mod reads;
+
+use std::time::Duration;
+
+use bramah_cell::Cell;
+use bramah_machine::internal::{LAPSE_VERSION, writes_map};
+use bramah_machine::{Command, HISTORY_VERSION, Identity, Principal, State};
+use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
+use bramah_wire::v1;
+use sha2::{Digest, Sha256};
+use tokio::time::Instant;
+
+pub use events::{changed_handle, event, handle_states, interest};
+pub use failures::{
+    batch_failure, failed, failure, invalid, propose_failure, refused, unavailable, wrong_cell,
+};
+pub use names::{THROUGH_MOUNT, parse_name, without_mount};
+pub(crate) use operations::work;
+pub use operations::{Read, Work};
+pub use outcomes::{named_sequencer, outcomes, sequencer, stat};
+pub use reads::{Caller, read};
+
+/// Translates an operation for this cell, unless some of its members could not read the command.
+pub fn work_for(cell: &Cell, operation: Option<v1::Operation>) -> Result<Work, v1::Failure> {
+    let mut work = work(operation, cell.name())?;
+    if let Work::Write(Command::OpenNode(open), _) = &mut work
+        && open.acquires().is_some()
+        && cell.read(State::version) < LAPSE_VERSION
+    {
+        // The client acquires the lock with a call of its own.
+        open.within = None;
+    }
+    if let Work::Write(Command::DeclareCache(_), _) = work {
+        cell.read(State::check_caching).map_err(|refusal| refused(&refusal))?;
+    }
+    if let Work::Write(command, mounted) = &work
+        && (mounted.is_some() || writes_map(command))
+        && cell.read(State::version) < HISTORY_VERSION
+    {
+        let why = "several cells need version 5, which this cell does not use yet; upgrade all its replicas";
+        return Err(failure(v1::failure::Code::Unavailable, why.to_owned()));
+    }
+    Ok(work)
+}
+
+/// The deadline for the cell.
+pub fn deadline(deadline_ms: u32) -> Instant {
+    let asked = match deadline_ms {
+        0 => DEFAULT_DEADLINE,
+        ms => Duration::from_millis(ms.into()).min(MAX_DEADLINE),
+    };
+    Instant::now() + asked
+}
+
+/// The key under which the opening of a session is recorded. Callers cannot choose its prefix.
+pub(crate) fn session_identity(principal: Principal, nonce: &[u8]) -> Identity {
+    Identity::sessionless(principal, Some([b"session:", nonce].concat()))
+}
+
+/// The identity of a single call, whose key may be empty.
+pub fn caller_identity(principal: Principal, key: &[u8]) -> Identity {
+    let key = match (key.is_empty(), principal.name().is_empty()) {
+        (true, _) => None,
+        (false, true) => Some([b"call:", key].concat()),
+        (false, false) => Some(key_of(&principal, key)),
+    };
+    Identity::sessionless(principal, key)
+}
+
+/// All callers share one set of keys. The key contains the principal, so that nobody can get the answer of
+/// another one by guessing its key.
+fn key_of(principal: &Principal, key: &[u8]) -> Vec<u8> {
+    let name = principal.name().as_bytes();
+    let digest =
+        Sha256::new().chain_update([name.len() as u8]).chain_update(name).chain_update(key).finalize();
+    [b"known:", &digest[..]].concat()
+}

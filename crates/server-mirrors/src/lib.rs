@@ -1,0 +1,107 @@
+//! Mirrors (docs/mirrors.md). `source` serves them to other cells. The leader of a cell that has mirrors runs `follow`.
+//!
+//! 1. To catch up, `follow` sends checksums to any replica of the source, and gets the buckets that differ
+//!    (`machine/mirror/checksums.rs`).
+//! 2. That replica keeps the version of the tree that it sent last, and answers each request with the
+//!    difference to its current one. For keys it reads the history.
+//! 3. One command applies the difference, if the mirror still has the history and revision at which it begins
+//!    (`machine/mirror/step.rs`). A large difference is first stored in pieces that no reader sees.
+//!
+//! **Unstable.** This is a part of `bramah-server`, which exports what programs may use. All else can change in any release.
+
+mod messages;
+mod asking;
+mod survey;
+mod fence;
+mod declarations;
+mod pull;
+mod follow;
+mod source;
+mod listing;
+mod comparison;
+mod manage;
+mod service;
+mod protocol;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use bramah_cell::Requests;
+use bramah_machine::mirror::MirrorCommand;
+use bramah_machine::{Answer, Request};
+use bramah_server_front::calls::Front;
+use bramah_server_front::dialer::Dialer;
+use bramah_server_front::identity::authenticator::Identity;
+use bramah_server_front::{LOOK_EVERY, translate};
+use bramah_wire::v1::Failure;
+use bramah_wire::v1::failure::Code;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+pub use protocol::MirrorFront;
+
+/// How many mirrors may follow this replica. Each keeps a version of the tree in memory.
+const MAX_STREAMS: usize = 256;
+/// How many of them may catch up at the same time. Each has a list of all that it lacks.
+const MAX_CATCHING_UP: usize = 4;
+
+/// The part of a replica that deals with mirrors.
+pub(crate) struct Mirrors {
+    pub(crate) front: Arc<Front>,
+    dialer: Dialer,
+    streams: Arc<Semaphore>,
+    catching_up: Semaphore,
+    /// The memory of the differences that this replica has received and not yet applied.
+    received_bytes: Arc<AtomicU64>,
+}
+
+impl Mirrors {
+    pub(crate) fn new(front: Arc<Front>, dialer: Dialer) -> Mirrors {
+        let (streams, catching_up) = (Arc::new(Semaphore::new(MAX_STREAMS)), Semaphore::new(MAX_CATCHING_UP));
+        Mirrors { front, dialer, streams, catching_up, received_bytes: Arc::default() }
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.front.sources.clock.now_ms()
+    }
+
+    async fn propose(
+        &self,
+        by: &Identity,
+        command: MirrorCommand,
+        deadline: Instant,
+    ) -> Result<Answer, Failure> {
+        let identity = translate::caller_identity(by.principal.clone(), &[]);
+        let (request, mut requests) = (Request { identity, command: command.into() }, Requests::default());
+        let encoded = request.encode_with(&self.front.conditions_of(by));
+        let pushed = encoded.and_then(|encoded| requests.push_encoded(&request, &encoded));
+        pushed.map_err(|error| translate::batch_failure(&error))?;
+        let (done, outcomes) = oneshot::channel();
+        self.front.cell.submit(requests, deadline, Box::new(|outcomes| drop(done.send(outcomes))));
+        let lost = || Failure {
+            may_have_been_done: true,
+            ..translate::failure(Code::Unavailable, "this replica is stopping".to_owned())
+        };
+        let outcomes =
+            outcomes.await.map_err(|_| lost())?.map_err(|error| translate::propose_failure(&error))?;
+        outcomes.list.into_iter().next().ok_or_else(lost)?.map_err(|refusal| messages::refused(&refusal))
+    }
+}
+
+/// Keeps one task running for each key that is wanted. Dropping this ends them.
+async fn keep_tasks<K: Ord + Clone, F: Future<Output = ()> + Send + 'static>(
+    wanted: impl Fn() -> Vec<K>,
+    task: impl Fn(K) -> F,
+) {
+    let mut running = BTreeMap::<K, AbortOnDropHandle<()>>::new();
+    loop {
+        let wanted = wanted();
+        running.retain(|key, task| wanted.contains(key) && !task.is_finished());
+        for key in wanted {
+            running.entry(key.clone()).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(task(key))));
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}

@@ -1,0 +1,94 @@
+//! Accepts the connections of clients.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use bramah_server_front::calls::Front;
+use bramah_server_front::connection::{Connection, Entrance};
+use bramah_server_front::metrics::Traffic;
+use bramah_server_front::protocol::Protocol;
+use bramah_wire::transport::{self, Listener};
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tonic::transport::server::Connected;
+
+use crate::connection::ClientConnection;
+use crate::places::Places;
+use crate::protocols::Protocols;
+use crate::services::Services;
+
+/// A listening port, and what it leads to.
+#[allow(clippy::exhaustive_structs, reason = "the crate is unstable")]
+pub struct Door {
+    /// Which port it is.
+    pub entrance: Entrance,
+    /// It has done the handshake of TLS, if there is one.
+    pub listener: Box<dyn Listener>,
+    /// The first one that recognises a request gets it.
+    pub protocols: Vec<Arc<dyn Protocol>>,
+}
+
+/// What all ports for clients share.
+pub struct Ports {
+    front: Arc<Front>,
+    max_connections: usize,
+    trusted_proxies: Vec<IpAddr>,
+    places: Places,
+    traffic: Arc<Traffic>,
+}
+
+impl Ports {
+    /// `max_connections` applies to all ports together.
+    pub fn new(front: Arc<Front>, max_connections: usize, trusted_proxies: Vec<IpAddr>) -> Ports {
+        let (places, traffic) = (Places::of(max_connections), Arc::default());
+        Ports { front, max_connections, trusted_proxies, places, traffic }
+    }
+
+    /// The counts of connections and bytes.
+    pub fn traffic(&self) -> Arc<Traffic> {
+        Arc::clone(&self.traffic)
+    }
+
+    /// Returns a function that tells whether the places for HTTP/1.1 connections are running out.
+    pub fn crowding(&self) -> Box<dyn Fn() -> bool + Send + Sync> {
+        let places = self.places.clone();
+        Box::new(move || places.are_crowded())
+    }
+
+    /// Serves clients until `stopping` completes. Then sets `stop`, which is [`Front::stop`], and waits until the calls
+    /// under way are answered.
+    pub fn serve(
+        self,
+        doors: Vec<Door>,
+        stopping: BoxFuture<'static, ()>,
+        stop: watch::Sender<bool>,
+    ) -> BoxFuture<'static, ()> {
+        let Ports { front, max_connections, trusted_proxies, places, traffic } = self;
+        let accept = |Door { entrance, listener, protocols }| {
+            let (front, trusted_proxies) = (Arc::clone(&front), trusted_proxies.clone());
+            let protocols = Protocols::new(Services { front, protocols, trusted_proxies });
+            let incoming = transport::incoming_callers(listener, Places::to_accept(max_connections));
+            incoming.map(move |accepted| (accepted, entrance, Arc::clone(&protocols))).boxed()
+        };
+        let incoming = stream::select_all(doors.into_iter().map(accept));
+        Box::pin(async move {
+            let (mut incoming, mut connections) = (incoming.take_until(stopping), JoinSet::new());
+            while let Some((accepted, entrance, protocols)) = incoming.next().await {
+                let Ok(stream) = accepted else { continue };
+                let caller = stream.connect_info();
+                let certified = front.authenticator.certified(caller.certificate.as_deref());
+                let memory = front.admission.memory.share();
+                let client = Connection { remote: caller.remote, certified, memory, entrance };
+                let stream = ClientConnection::new(stream, places.clone(), Arc::clone(&traffic));
+                connections.spawn(protocols.serve(stream, client));
+                while connections.try_join_next().is_some() {}
+            }
+            drop(incoming);
+            // Otherwise open streams would keep the server running.
+            stop.send_replace(true);
+            while connections.join_next().await.is_some() {}
+        })
+    }
+}

@@ -1,0 +1,332 @@
+//! `cargo xtask bench --peer etcd` (or nginx, or nsd): compares two systems on this machine, in turn, under
+//! the same load.
+
+mod usage;
+mod lan;
+pub(crate) mod cell;
+mod load;
+mod failover;
+mod report;
+mod debian;
+pub(crate) mod bramah;
+mod etcd;
+mod proxy;
+mod dns;
+mod http;
+mod go_client;
+mod costs;
+mod cache;
+mod cells;
+mod sessions;
+mod kubernetes;
+pub(crate) mod soak;
+
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use lexopt::Arg::Long;
+use lexopt::ValueExt;
+use serde_json::json;
+use xtask::{figures, processes, workspace};
+
+use self::bramah::Bramah;
+use self::cell::{Cell, System};
+use self::etcd::Etcd;
+use self::failover::Failure;
+use self::load::{ETCD_PACED, LOADS, Load, Suite, Times};
+use self::report::{OURS, PEER, Results};
+
+/// Pause between two loads, so that the disk finishes the work of the first one.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The options on the command line.
+#[derive(Debug)]
+struct Plan {
+    loads: Vec<Load>,
+    failures: Vec<Failure>,
+    times: Times,
+    turns: usize,
+    kills: usize,
+    json: bool,
+    records: bool,
+}
+
+pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
+    // Each peer has other measurements, and therefore other arguments.
+    let mut all: Vec<OsString> = arguments.raw_args()?.collect();
+    let mut program = take_program(&mut all)?;
+    // Recorded figures are those of the program that users get.
+    let is_release =
+        all.extract_if(.., |word| word == "--release").count() > 0 || all.contains(&"--record".into());
+    if is_release && program.is_none() {
+        program = Some(workspace::optimised(&workspace::root()?, "release", "bramah", "bramah")?);
+    }
+    let program = program.as_deref();
+    let has = |flag: &str, value: &str| all.windows(2).any(|words| words[0] == flag && words[1] == value);
+    let arguments = lexopt::Parser::from_args(all.clone());
+    if has("--peer", proxy::PEER) {
+        return proxy::run(arguments, program);
+    }
+    if has("--peer", dns::PEER) {
+        return dns::run(arguments, program);
+    }
+    if has("--suite", costs::SUITE) {
+        return costs::run(arguments, program);
+    }
+    if has("--suite", cache::SUITE) {
+        return cache::run(arguments, program);
+    }
+    if has("--suite", cells::SUITE) {
+        return cells::run(arguments, program);
+    }
+    if has("--suite", sessions::SUITE) {
+        return sessions::run(arguments, program);
+    }
+    if has("--suite", kubernetes::SUITE) {
+        return kubernetes::run(arguments, program);
+    }
+    let plan = Plan::read(arguments)?;
+    processes::end_all_on_signal()?;
+    let root = workspace::root()?;
+    let target = workspace::target(&root)?;
+    let etcd = Etcd::install(&root)?;
+    let bramah = Bramah::given_or_built(program, &root)?;
+
+    let scratch = Scratch::new(&target)?;
+    let mut results = Results::default();
+    let systems: [(&'static str, &dyn System); 2] = [(PEER, &etcd), (OURS, &bramah)];
+    for turn in 1..=plan.turns {
+        for (name, system) in systems {
+            plan.turn(turn, name, system, &bramah.program, &scratch, &mut results)?;
+        }
+    }
+    println!("{}", results.table());
+    if plan.records {
+        let (cores, Plan { turns, kills, times, .. }) = (thread::available_parallelism()?, &plan);
+        let method = json!({ "etcd": etcd.version, "cores": cores, "turns": turns, "seconds": times.seconds, "kills": kills });
+        figures::record(&root, &results.rows(), &method)?;
+    }
+    if plan.json {
+        let mut object = results.json();
+        object["peer"] = json!({ "name": PEER, "version": etcd.version });
+        object["turns"] = json!(plan.turns);
+        object["seconds"] = json!(plan.times.seconds);
+        println!("{object}");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Removes `--program PATH`, which all measurements accept, and returns the path.
+fn take_program(arguments: &mut Vec<OsString>) -> Result<Option<PathBuf>> {
+    let Some(place) = arguments.iter().position(|word| word == "--program") else { return Ok(None) };
+    let program = PathBuf::from(arguments.get(place + 1).context("--program needs a path")?);
+    arguments.drain(place..place + 2);
+    Ok(Some(program))
+}
+
+impl Plan {
+    fn read(mut arguments: lexopt::Parser) -> Result<Self> {
+        let (mut quick, mut json, mut peer, mut suite) = (false, false, None, Suite::Files);
+        let (mut only, mut seconds, mut turns, mut kills) = (Vec::new(), None, 3, 9);
+        let mut records = false;
+        while let Some(argument) = arguments.next()? {
+            match argument {
+                Long("peer") => peer = Some(arguments.value()?.string()?),
+                Long("suite") => suite = read_suite(&arguments.value()?.string()?)?,
+                Long("quick") => quick = true,
+                Long("json") => json = true,
+                Long("record") => records = true,
+                Long("only") => only.push(arguments.value()?.string()?),
+                Long("seconds") => seconds = Some(arguments.value()?.parse::<u64>()?.clamp(1, 3_600)),
+                Long("turns") => turns = arguments.value()?.parse::<usize>()?.clamp(1, 100),
+                Long("kills") => kills = arguments.value()?.parse::<usize>()?.clamp(1, 1_000),
+                other => return Err(other.unexpected().into()),
+            }
+        }
+        if peer.as_deref() != Some(PEER) {
+            bail!(
+                "choose the system to compare with: --peer {PEER}, --peer {} or --peer {}",
+                proxy::PEER,
+                dns::PEER
+            );
+        }
+        let wanted = |key: &str, otherwise: bool| {
+            if only.is_empty() { otherwise } else { only.iter().any(|only| only == key) }
+        };
+        let is_of_suite = |load: &&Load| wanted(load.key, load.suite == suite && (!quick || load.quick));
+        let loads: Vec<Load> = LOADS.iter().filter(is_of_suite).copied().collect();
+        let is_wanted = |failure: &Failure| wanted(failure.key(), suite == Suite::Files && !quick);
+        let failures = Failure::ALL.into_iter().filter(is_wanted).collect();
+        let keys: Vec<&str> =
+            LOADS.iter().map(|load| load.key).chain(Failure::ALL.map(Failure::key)).collect();
+        if let Some(unknown) = only.iter().find(|only| !keys.contains(&only.as_str())) {
+            bail!("{unknown:?} is not a measurement; use one of {}", keys.join(", "));
+        }
+        let times = Times { seconds: seconds.unwrap_or(if quick { 5 } else { 10 }), warmup: 2 };
+        Ok(Plan { loads, failures, times, turns, kills, json, records })
+    }
+
+    /// One turn of a system: a new cell for the loads, and one for each kind of failure.
+    fn turn(
+        &self,
+        turn: usize,
+        name: &'static str,
+        system: &dyn System,
+        generator: &Path,
+        scratch: &Scratch,
+        results: &mut Results,
+    ) -> Result<()> {
+        let title = format!("turn {turn} of {}, {name}", self.turns);
+        let is_on_lan = |load: &Load| load.suite == Suite::Lan;
+        for loads in self.loads.chunk_by(|one, next| is_on_lan(one) == is_on_lan(next)) {
+            let folder = scratch.folder.join(format!("{name}-{turn}"));
+            let cell = Cell::start_on(is_on_lan(&loads[0]), system, &folder)?;
+            for load in loads {
+                thread::sleep(PAUSE);
+                let measured = match load.suite {
+                    Suite::Go => go_client::measure(&cell, *load, self.times)?,
+                    Suite::Http => http::measure(generator, &cell, *load, self.times)?,
+                    _ => {
+                        let rate = results.best_of_peer().filter(|_| name == OURS && load.key == ETCD_PACED);
+                        load::measure_at(rate, generator, &cell, *load, self.times)?
+                    }
+                };
+                let rate = measured.operations_per_second;
+                eprintln!("xtask: {title}: {} {rate:.0} a second{}", load.key, failures(measured.errors));
+                results.add(name, load.key, measured);
+            }
+        }
+        // The kills are spread over the turns, so that both systems are measured under the same conditions.
+        let kills = self.kills * turn / self.turns - self.kills * (turn - 1) / self.turns;
+        for &failure in self.failures.iter().filter(|_| kills > 0) {
+            let folder = scratch.folder.join(format!("{name}-{turn}-{}", failure.key()));
+            let outages = failover::measure(generator, system, &folder, failure, kills)?;
+            eprintln!("xtask: {title}: {} {outages:.0?} ms", failure.key());
+            results.add_outages(name, failure, outages);
+        }
+        Ok(())
+    }
+}
+
+fn read_suite(name: &str) -> Result<Suite> {
+    match name {
+        "files" => Ok(Suite::Files),
+        "locks" => Ok(Suite::Locks),
+        "http" => Ok(Suite::Http),
+        "go" => Ok(Suite::Go),
+        "etcd" => Ok(Suite::Etcd),
+        "lan" => Ok(Suite::Lan),
+        _ => {
+            bail!(
+                "{name:?} is not a suite; use files, locks, http, go, etcd, lan, kubernetes, cache, cells or sessions"
+            )
+        }
+    }
+}
+
+fn failures(errors: f64) -> String {
+    if errors > 0.0 { format!(" ({errors} calls FAILED)") } else { String::new() }
+}
+
+/// A folder for the data of the cells, on the disk of the target folder. It is removed at the end.
+pub(crate) struct Scratch {
+    pub(crate) folder: PathBuf,
+}
+
+impl Scratch {
+    pub(crate) fn new(target: &Path) -> Result<Self> {
+        let all = target.join("bench");
+        remove_left_behind(&all);
+        let folder = all.join(std::process::id().to_string());
+        fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+        Ok(Scratch { folder })
+    }
+}
+
+/// Removes the folders of runs that a signal ended. Each has the id of its process in its name.
+fn remove_left_behind(all: &Path) {
+    for entry in fs::read_dir(all).into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let over = name.to_str().is_some_and(|name| name.parse::<u32>().is_ok())
+            && !Path::new("/proc").join(&name).exists();
+        if over {
+            // An old folder only takes space, so an error does not matter.
+            let _ = fs::remove_dir_all(entry.path());
+        }
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_dir_all(&self.folder) {
+            eprintln!("xtask: cannot remove {}: {error}", self.folder.display());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plan(arguments: &[&str]) -> Result<Plan> {
+        Plan::read(lexopt::Parser::from_args(arguments))
+    }
+
+    fn keys(plan: &Plan) -> Vec<&str> {
+        plan.loads.iter().map(|load| load.key).collect()
+    }
+
+    #[test]
+    fn all_of_it_some_of_it_and_one_of_it() {
+        let all = plan(&["--peer", "etcd"]).unwrap();
+        assert_eq!(keys(&all), ["write_1", "write_64", "write_256", "write_1000", "read_256", "counter_64"]);
+        assert_eq!(all.failures, Failure::ALL);
+        let quick = plan(&["--peer", "etcd", "--quick"]).unwrap();
+        assert_eq!(keys(&quick), ["write_1", "write_256", "read_256", "counter_64"]);
+        assert!(quick.failures.is_empty());
+        let locks = plan(&["--peer", "etcd", "--suite", "locks", "--quick"]).unwrap();
+        assert_eq!(keys(&locks), ["lock_own_64", "lock_one_64", "unwatched", "watch_1000"]);
+        assert!(locks.failures.is_empty());
+        let http = plan(&["--peer", "etcd", "--suite", "http"]).unwrap();
+        assert_eq!((keys(&http), http.failures.len()), (vec!["http_write", "http_read"], 0));
+        let one = plan(&["--peer", "etcd", "--only", "failover"]).unwrap();
+        assert!(one.loads.is_empty() && one.failures == [Failure::Killed]);
+    }
+
+    #[test]
+    fn only_folders_of_runs_that_are_over_are_removed() {
+        let all = std::env::temp_dir().join(format!("xtask-scratch-{}", std::process::id()));
+        let (over, running, other) =
+            (all.join("4294967295"), all.join(std::process::id().to_string()), all.join("notes"));
+        for folder in [&over, &running, &other] {
+            fs::create_dir_all(folder).unwrap();
+        }
+        remove_left_behind(&all);
+        let left = [&over, &running, &other].map(|folder| folder.exists());
+        fs::remove_dir_all(&all).unwrap();
+        assert_eq!(left, [false, true, true]);
+    }
+
+    #[test]
+    fn the_program_is_taken_from_the_arguments() {
+        let mut arguments = ["--quick", "--program", "a/b", "--json"].map(OsString::from).to_vec();
+        assert_eq!(take_program(&mut arguments).unwrap(), Some("a/b".into()));
+        assert_eq!(arguments, ["--quick", "--json"]);
+        assert_eq!(take_program(&mut arguments).unwrap(), None);
+        assert!(take_program(&mut vec!["--program".into()]).is_err());
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        assert!(plan(&[]).unwrap_err().to_string().contains("--peer etcd"));
+        let error = plan(&["--peer", "etcd", "--only", "write_2"]).unwrap_err().to_string();
+        assert!(error.contains("write_2") && error.contains("write_64"), "{error}");
+        let error = plan(&["--peer", "etcd", "--suite", "lock"]).unwrap_err().to_string();
+        assert!(error.contains("locks"), "{error}");
+    }
+}

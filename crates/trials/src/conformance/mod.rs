@@ -1,0 +1,127 @@
+//! `cargo xtask conformance`: lets programs that were written for etcd, and their tests, use Bramah.
+
+mod side_by_side;
+mod control;
+mod etcdctl;
+mod secured;
+mod coredns;
+mod moving;
+mod history;
+mod pair;
+mod live_move;
+mod regions;
+mod python_clients;
+mod rust_client;
+mod java_client;
+mod patroni;
+mod go_tests;
+mod vitess;
+mod kubernetes_tests;
+mod control_plane;
+mod kubernetes;
+mod kubernetes_idle;
+mod kubelet;
+mod chart;
+mod floods;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail};
+use lexopt::Arg::Long;
+use lexopt::ValueExt;
+use xtask::suite::setting::Setting;
+use xtask::suite::stores::Store;
+use xtask::suite::tally::Tally;
+use xtask::{go_programs, processes, suite, workspace};
+
+struct Suite {
+    name: &'static str,
+    run: suite::Checks,
+    cost: Cost,
+}
+
+#[derive(PartialEq)]
+enum Cost {
+    Small,
+    /// It builds Kubernetes or waits for minutes, and `--quick` leaves it out.
+    Large,
+    /// It needs a machine that does nothing else, and only runs if it is named.
+    Measurement,
+}
+
+const SUITES: &[Suite] = &[
+    Suite { name: "side-by-side", run: side_by_side::run, cost: Cost::Small },
+    Suite { name: "etcdctl", run: etcdctl::run, cost: Cost::Small },
+    Suite { name: "secured", run: secured::run, cost: Cost::Small },
+    Suite { name: "coredns", run: coredns::run, cost: Cost::Small },
+    Suite { name: "moving", run: moving::run, cost: Cost::Small },
+    Suite { name: "live-move", run: live_move::run, cost: Cost::Small },
+    Suite { name: "regions", run: regions::run, cost: Cost::Small },
+    Suite { name: "etcd3gw", run: python_clients::etcd3gw, cost: Cost::Small },
+    Suite { name: "tooz", run: python_clients::tooz, cost: Cost::Small },
+    Suite { name: "python-etcd3", run: python_clients::etcd3, cost: Cost::Small },
+    Suite { name: "rust-client", run: rust_client::run, cost: Cost::Small },
+    Suite { name: "java-client", run: java_client::run, cost: Cost::Small },
+    Suite { name: "vitess", run: vitess::run, cost: Cost::Large },
+    Suite { name: "patroni-move", run: patroni::moved, cost: Cost::Large },
+    Suite { name: "patroni", run: patroni::run, cost: Cost::Large },
+    Suite { name: "kubernetes-storage", run: kubernetes_tests::storage, cost: Cost::Large },
+    Suite { name: "kubernetes-integration", run: kubernetes_tests::integration, cost: Cost::Large },
+    Suite { name: "kubernetes", run: kubernetes::run, cost: Cost::Large },
+    Suite { name: "kubernetes-move", run: kubernetes::moved, cost: Cost::Large },
+    Suite { name: "helm", run: chart::run, cost: Cost::Large },
+    Suite { name: "kubernetes-idle", run: kubernetes_idle::run, cost: Cost::Measurement },
+    Suite { name: "floods", run: floods::run, cost: Cost::Measurement },
+];
+
+pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
+    let (mut program, mut only, mut quick, mut on_etcd) = (None, Vec::new(), false, false);
+    while let Some(argument) = arguments.next()? {
+        match argument {
+            Long("program") => program = Some(PathBuf::from(arguments.value()?)),
+            Long("only") => only.push(named(&arguments.value()?.string()?)?),
+            Long("quick") => quick = true,
+            Long("on-etcd") => on_etcd = true,
+            other => return Err(other.unexpected().into()),
+        }
+    }
+    processes::end_all_on_signal()?;
+    let root = workspace::root()?;
+    let store = match (program, on_etcd) {
+        (Some(_), true) => bail!("--on-etcd takes no --program"),
+        (None, true) => Store::Etcd(go_programs::etcd(&root)?.join("etcd")),
+        (program, false) => suite::bramah(&root, program)?,
+    };
+
+    let mut results = Vec::new();
+    for suite in SUITES.iter().filter(|suite| only.is_empty() || only.contains(&suite.name)) {
+        let began = Instant::now();
+        let left_out = |why: &str| Tally { left_out: vec![why.to_owned()], ..Tally::default() };
+        let tally = match suite.cost {
+            Cost::Measurement if only.is_empty() => left_out("a measurement, which only --only starts"),
+            Cost::Large if only.is_empty() && quick => left_out("--quick"),
+            _ => {
+                println!("==> {}", suite.name);
+                suite.tally(&root, &store, quick)
+            }
+        };
+        results.push((suite.name, tally, began.elapsed()));
+    }
+    Ok(suite::summary(&results))
+}
+
+fn named(name: &str) -> Result<&'static str> {
+    let names = || SUITES.iter().map(|suite| suite.name);
+    let found = names().find(|known| *known == name);
+    found
+        .with_context(|| format!("{name:?} is not one of the suites: {}", Vec::from_iter(names()).join(", ")))
+}
+
+impl Suite {
+    fn tally(&self, root: &Path, store: &Store, quick: bool) -> Tally {
+        let setting = Setting { quick, ..Setting::new(root, store) };
+        suite::run(&setting, &format!("conformance/{}", self.name), self.run)
+    }
+}

@@ -1,0 +1,107 @@
+//! `cargo xtask test CRATE [FILTER]`: builds and runs only the tests of one crate.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::rust_tests;
+use super::step::{Outcome, Step};
+use crate::{shared_build, workspace};
+
+/// The options.
+pub(super) struct Selection {
+    /// A crate, and perhaps a kind of its tests, such as `cell` or `cell/it`.
+    pub(super) name: String,
+    pub(super) filter: String,
+    pub(super) is_full: bool,
+    /// For the test programs.
+    pub(super) arguments: Vec<String>,
+}
+
+pub(super) fn run(root: &Path, selection: Selection) -> Result<Vec<Step>> {
+    let Selection { name, filter, is_full, mut arguments } = selection;
+    let packages = packages(root)?;
+    let (package, kind) = find(&name, &Vec::from_iter(packages.iter().map(String::as_str)))?;
+    if kind == "doc" {
+        arguments.push(filter);
+        return Ok(vec![Step::run("doc tests", || {
+            rust_tests::doc_tests(root, &["--package", package], &arguments)
+        })]);
+    }
+    let (command, mut built) = (build_command(package, kind)?, None);
+    let mut steps = vec![Step::run("build", || {
+        let build = built.insert(shared_build::build(root, &command)?);
+        Ok(Outcome { passed: 0, ..rust_tests::lints(root, build) })
+    })];
+    let Some(build) = built else { return Ok(steps) };
+    for program in &build.programs {
+        let mut names = rust_tests::list(program)?;
+        names.retain(|name| name.contains(&filter));
+        if !names.is_empty() {
+            steps
+                .push(Step::run(&program.name, || Ok(rust_tests::run(program, &names, is_full, &arguments))));
+        }
+    }
+    ensure!(steps.len() > 1, "{name} has no test whose name contains {filter:?}");
+    Ok(steps)
+}
+
+/// Names the first crate whose tests compile something again, although everything has been built.
+pub(super) fn unshared(root: &Path) -> Result<Vec<String>> {
+    for package in packages(root)? {
+        let compiled = shared_build::build(root, &build_command(&package, "")?)?.compiled;
+        if !compiled.is_empty() {
+            return Ok(vec![format!(
+                "the tests of {package} alone have compiled {} again",
+                compiled.join(", ")
+            )]);
+        }
+    }
+    Ok(Vec::new())
+}
+
+fn packages(root: &Path) -> Result<Vec<String>> {
+    let metadata = workspace::metadata(root, &[], false)?;
+    let packages = metadata["packages"].as_array().into_iter().flatten();
+    Ok(packages.filter_map(|package| package["name"].as_str()).map(str::to_owned).collect())
+}
+
+/// The arguments of cargo that build one kind of a package's tests, or all of them.
+fn build_command<'a>(package: &'a str, kind: &str) -> Result<Vec<&'a str>> {
+    let targets: &[&str] = match kind {
+        "" => &["--tests"],
+        "lib" => &["--lib"],
+        "it" => &["--test", "it"],
+        _ => bail!("{kind:?} is no kind of test: use lib, it or doc, or the crate alone"),
+    };
+    // The tests of the command line run its examples.
+    let examples: &[&str] = if package == "bramah" && kind != "lib" { &["--examples"] } else { &[] };
+    Ok([&["test", "--no-run", "--package", package], targets, examples].concat())
+}
+
+/// The package that a folder or a package's name stands for, and the kind of test after it.
+fn find<'a>(name: &'a str, packages: &[&'a str]) -> Result<(&'a str, &'a str)> {
+    let folder_of = |package: &'a str| package.strip_prefix("bramah-").unwrap_or(package);
+    let name = name.trim_start_matches("./").trim_start_matches("crates/");
+    let (folder, kind) = name.split_once('/').unwrap_or((name, ""));
+    let wanted = folder.replace('_', "-");
+    let package = packages.iter().find(|package| **package == wanted || folder_of(package) == wanted);
+    let all = || Vec::from_iter(packages.iter().map(|package| folder_of(package))).join(", ");
+    Ok((package.with_context(|| format!("{folder:?} is not one of the crates: {}", all()))?, kind))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crate_is_named_by_its_folder_or_its_package() {
+        let packages = ["bramah", "bramah-server", "bramah-server-etcd", "xtask"];
+        for name in ["server-etcd", "bramah-server-etcd", "bramah_server_etcd", "./crates/server-etcd/"] {
+            assert_eq!(find(name, &packages).unwrap(), ("bramah-server-etcd", ""), "{name}");
+        }
+        assert_eq!(find("bramah/it", &packages).unwrap(), ("bramah", "it"));
+        let error = find("serve", &packages).unwrap_err().to_string();
+        assert!(error.ends_with("crates: bramah, server, server-etcd, xtask"), "{error}");
+    }
+}

@@ -1,0 +1,77 @@
+//! Lists and runs the tests of Rust.
+
+use std::num::NonZero;
+use std::path::Path;
+use std::process::Command;
+use std::thread::available_parallelism;
+
+use anyhow::{Context, Result, ensure};
+
+use super::output::TestOutput;
+use super::step::{Outcome, stream};
+use crate::shared_build::{self, Build, TestProgram, has_component};
+
+/// The tests that inject faults into real processes. Only one of them runs at a time.
+pub(super) const REAL_FAULTS: &str = "real::";
+
+/// The names of a program's tests.
+pub(super) fn list(program: &TestProgram) -> Result<Vec<String>> {
+    let output = program.command().args(["--list", "--format=terse"]).output();
+    let output = output.with_context(|| format!("cannot start {}", program.name))?;
+    ensure!(output.status.success(), "{} cannot list its tests", program.name);
+    let text = String::from_utf8(output.stdout)?;
+    Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+}
+
+/// Runs the tests with these names. Without any, it runs all.
+pub(super) fn run(program: &TestProgram, names: &[String], is_full: bool, arguments: &[String]) -> Outcome {
+    let mut command = program.command();
+    // The test harness reports times only with unstable options. This variable does not reach any compiler.
+    command.env("RUSTC_BOOTSTRAP", "1").args(["-Zunstable-options", "--report-time"]);
+    command.envs(is_full.then_some(("BRAMAH_FULL_TESTS", "1"))).arg("--exact").args(names).args(arguments);
+    // Otherwise their times would include the wait for each other.
+    let is_serial = names.iter().all(|name| name.starts_with(REAL_FAULTS));
+    count(&program.name, command, is_serial)
+}
+
+/// Runs the doc tests of the selected packages.
+pub(super) fn doc_tests(root: &Path, packages: &[&str], arguments: &[String]) -> Result<Outcome> {
+    let mut command = shared_build::cargo(root, &[&["test", "--doc", "--no-fail-fast"], packages].concat())?;
+    command.arg("--").args(arguments);
+    Ok(count("doc tests", command, false))
+}
+
+/// Runs tests with `--show-output`, because a test that cannot run prints the reason on its standard output.
+fn count(name: &str, mut command: Command, is_serial: bool) -> Outcome {
+    // Many tests wait most of the time, for a timeout or for a replica to come back.
+    let threads = if is_serial { 1 } else { 2 * available_parallelism().map_or(1, NonZero::get) };
+    command.env("RUST_TEST_THREADS", threads.to_string()).arg("--show-output");
+    let mut counted = TestOutput::of(name);
+    let ran = stream(command, |line| counted.line(line));
+    let mut failures = counted.failures();
+    match ran {
+        Err(error) => failures.push(format!("{name}: {error:#}")),
+        Ok(false) if failures.is_empty() => failures.push(format!("{name} failed (see above)")),
+        Ok(_) => {}
+    }
+    Outcome {
+        passed: counted.passed(),
+        skipped: counted.skipped(),
+        failures,
+        left_out: counted.left_out().to_vec(),
+        times: counted.times().to_vec(),
+    }
+}
+
+/// The findings of the compiler and of clippy, which the build has printed.
+pub(super) fn lints(root: &Path, build: &Build) -> Outcome {
+    if build.findings.is_empty() && !has_component(root, "clippy") {
+        return Outcome::left_out("clippy", "not installed; `rustup component add clippy` installs it");
+    }
+    let headlines = build.findings.iter().map(|text| text.lines().take(2).collect::<Vec<_>>().join(" "));
+    Outcome {
+        passed: u64::from(build.findings.is_empty()),
+        failures: headlines.collect(),
+        ..Outcome::default()
+    }
+}
