@@ -52,16 +52,17 @@ fn name(manifest: &Table) -> Option<&str> {
     Some(name.strip_prefix("bramah-").unwrap_or(name))
 }
 
-/// A published crate finds the others by their version. Crates that are not published have none, so that what only
-/// tests use is left out of the package.
+/// A published crate finds the others by their exact version. Crates that are not published have none, so that what
+/// only tests use is left out of the package.
 fn versions(workspace: &Table, published: &BTreeSet<&str>) -> Vec<String> {
     let Some(workspace) = workspace.get("workspace") else { return Vec::new() };
     let current = workspace.get("package").and_then(|package| package.get("version"));
+    let exact = current.and_then(Value::as_str).map(|version| Value::from(format!("={version}")));
     let dependencies = workspace.get("dependencies").and_then(Value::as_table).into_iter().flatten();
     let mut problems = Vec::new();
     for (name, dependency) in dependencies {
         let Some(short) = name.strip_prefix("bramah-") else { continue };
-        let expected = current.filter(|_| published.contains(short));
+        let expected = exact.as_ref().filter(|_| published.contains(short));
         if dependency.get("version") != expected {
             problems.push(match expected {
                 Some(version) => format!("Cargo.toml: the dependency `{name}` needs version = {version}"),
@@ -96,7 +97,8 @@ mod tests {
 
     #[test]
     fn complete_manifests_are_fine() {
-        let workspace = "bramah-wire = { version = \"0.2.0\", path = \"a\" }\nbramah-fuzz = { path = \"b\" }";
+        let workspace =
+            "bramah-wire = { version = \"=0.2.0\", path = \"a\" }\nbramah-fuzz = { path = \"b\" }";
         let tested = format!("{GOOD}[dev-dependencies]\nbramah-fuzz.workspace = true");
         assert_eq!(found(workspace, &tested), [""; 0]);
     }
@@ -112,10 +114,14 @@ mod tests {
 
     #[test]
     fn versions_follow_the_workspace() {
-        for wrong in ["bramah-wire = { version = \"0.1.0\" }", "bramah-wire = { path = \"a\" }"] {
+        for wrong in [
+            "bramah-wire = { version = \"=0.1.0\" }",
+            "bramah-wire = { version = \"0.2.0\" }",
+            "bramah-wire = { path = \"a\" }",
+        ] {
             assert_eq!(
                 found(wrong, GOOD),
-                ["Cargo.toml: the dependency `bramah-wire` needs version = \"0.2.0\""],
+                ["Cargo.toml: the dependency `bramah-wire` needs version = \"=0.2.0\""],
                 "{wrong}"
             );
         }
