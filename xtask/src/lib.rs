@@ -45,7 +45,7 @@ const USAGE: &str = "\
 Usage: cargo xtask COMMAND [OPTIONS]
 
   test                 the quick checks: format, lints, type checks, and the fast tests of every part
-                         --slow   instead the other checks of CI: slow tests, more real faults, storms, a browser and examples
+                         --slow   instead the other checks of CI: slow tests, more real faults, storms, a browser, and the Go and Python tests
                          --full   both, and all seeds that once failed, each feature of the client, the clients in every condition and
                                   their installation, `dependent`, and wider searches
   test CRATE [FILTER]  build and run only the tests of one crate, quick and slow, whose names contain FILTER

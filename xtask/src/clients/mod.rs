@@ -31,7 +31,7 @@ pub(crate) struct Suite {
     checks: suite::Checks,
 }
 
-const SCENARIOS: Suite = Suite { name: "scenarios", checks: runner::run };
+pub(crate) const SCENARIOS: Suite = Suite { name: "scenarios", checks: runner::run };
 
 pub(crate) const LINTS: &[Suite] =
     &[Suite { name: "go-lint", checks: go::lint }, Suite { name: "python-lint", checks: python::lint }];
@@ -39,14 +39,12 @@ pub(crate) const LINTS: &[Suite] =
 /// staticcheck and apidiff. They first analyse all dependencies of the client, which takes minutes on a new machine.
 pub(crate) const ANALYSIS: Suite = Suite { name: "go-analysis", checks: go::analyse };
 
-pub(crate) const TESTS: &[Suite] = &[
-    Suite { name: "go-tests", checks: go::test },
-    Suite { name: "python-tests", checks: python::test },
-    SCENARIOS,
-];
+/// The tests that each client has in its own language.
+pub(crate) const OWN_TESTS: &[Suite] =
+    &[Suite { name: "go-tests", checks: go::test }, Suite { name: "python-tests", checks: python::test }];
 
 /// This waits for a minute, so it runs only on request.
-pub(crate) const QUIET: Suite = Suite { name: "quiet-locks", checks: quiet::run };
+const QUIET: Suite = Suite { name: "quiet-locks", checks: quiet::run };
 
 /// These download and compile everything again, so they run only on request.
 pub(crate) const INSTALLS: &[Suite] = &[
@@ -54,9 +52,14 @@ pub(crate) const INSTALLS: &[Suite] = &[
     Suite { name: "install-python", checks: python::install },
 ];
 
+/// The suites that can run on a cell in any condition.
+pub(crate) fn with_conditions() -> impl Iterator<Item = &'static Suite> {
+    OWN_TESTS.iter().chain([&SCENARIOS, &QUIET])
+}
+
 impl Suite {
     fn has_conditions(&self) -> bool {
-        TESTS.iter().chain([&QUIET]).any(|suite| suite.name == self.name)
+        with_conditions().any(|suite| suite.name == self.name)
     }
 
     /// Its name in a summary, and that of its folder.
@@ -85,7 +88,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         }
     }
     if suites.is_empty() {
-        suites.extend(LINTS.iter().chain([&ANALYSIS]).chain(TESTS));
+        suites.extend(LINTS.iter().chain([&ANALYSIS]).chain(OWN_TESTS).chain([&SCENARIOS]));
     }
     if conditions.is_empty() {
         conditions.push(Condition::USUAL);
@@ -116,7 +119,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
 }
 
 fn starting_with(prefix: &str) -> Result<Vec<&'static Suite>> {
-    let all = || LINTS.iter().chain([&ANALYSIS]).chain(TESTS).chain([&QUIET]).chain(INSTALLS);
+    let all = || LINTS.iter().chain([&ANALYSIS]).chain(with_conditions()).chain(INSTALLS);
     let found = Vec::from_iter(all().filter(|suite| suite.name.starts_with(prefix)));
     let names = Vec::from_iter(all().map(|suite| suite.name)).join(", ");
     ensure!(!found.is_empty(), "no suite begins with {prefix:?}: use one of {names}");

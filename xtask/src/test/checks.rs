@@ -174,9 +174,7 @@ impl Built<'_> {
 
     fn add_quick<'a>(&'a self, queues: &mut Queues<'a>) {
         queues.computing.push(self.dashboard_step("dashboard", dashboard::WITHOUT_BROWSER));
-        // `--full` runs them in every condition.
-        let suites = clients::TESTS.iter().filter(|_| !self.is_full);
-        queues.real_time.extend(suites.map(|suite| self.client_step(suite, Condition::USUAL)));
+        queues.real_time.extend(self.in_usual_condition(&clients::SCENARIOS));
     }
 
     /// Other steps need this build, so it begins first.
@@ -221,6 +219,7 @@ impl Built<'_> {
                 storm::fixed_share(root, &self.binaries.join("bramah-storm"), self.is_full)?;
             Ok(Outcome { passed, failures, ..Outcome::default() })
         }));
+        queues.real_time.extend(clients::OWN_TESTS.iter().filter_map(|suite| self.in_usual_condition(suite)));
         queues.real_time.extend([
             match dashboard::has_browser() {
                 true => self.dashboard_step("browser", dashboard::IN_BROWSER),
@@ -240,8 +239,9 @@ impl Built<'_> {
 
     fn add_full<'a>(&'a self, queues: &mut Queues<'a>) {
         for condition in Condition::ALL {
-            let suites = clients::TESTS.iter().chain([&clients::QUIET]);
-            queues.real_time.extend(suites.map(|suite| self.client_step(suite, condition)));
+            queues
+                .real_time
+                .extend(clients::with_conditions().map(|suite| self.client_step(suite, condition)));
         }
         queues
             .real_time
@@ -257,6 +257,11 @@ impl Built<'_> {
             let found = dashboard::problems(self.root, &self.bramah(), scripts);
             Ok(Outcome::of_optional(name, found, dashboard::NOT_INSTALLED))
         })
+    }
+
+    /// `None` with `--full`, which runs the suite in every condition.
+    fn in_usual_condition<'a>(&self, suite: &'a clients::Suite) -> Option<Pending<'a>> {
+        (!self.is_full).then(|| self.client_step(suite, Condition::USUAL))
     }
 
     fn client_step<'a>(&self, suite: &'a clients::Suite, condition: Condition) -> Pending<'a> {

@@ -69,14 +69,14 @@ fn packages(root: &Path) -> Result<Vec<String>> {
 /// The arguments of cargo that build one kind of a package's tests, or all of them.
 fn build_command<'a>(package: &'a str, kind: &str) -> Result<Vec<&'a str>> {
     let targets: &[&str] = match kind {
-        "" => &["--tests"],
-        "lib" => &["--lib"],
-        "it" => &["--test", "it"],
+        "" => &["build", "--tests"],
+        "lib" => &["test", "--no-run", "--lib"],
+        "it" => &["build", "--test", "it"],
         _ => bail!("{kind:?} is no kind of test: use lib, it or doc, or the crate alone"),
     };
     // The tests of the command line run its examples.
     let examples: &[&str] = if package == "bramah" && kind != "lib" { &["--examples"] } else { &[] };
-    Ok([&["test", "--no-run", "--package", package], targets, examples].concat())
+    Ok([targets, &["--package", package], examples].concat())
 }
 
 /// The package that a folder or a package's name stands for, and the kind of test after it.

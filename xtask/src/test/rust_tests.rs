@@ -26,7 +26,7 @@ pub(super) fn list(program: &TestProgram) -> Result<Vec<String>> {
 /// Runs the tests with these names. Without any, it runs all.
 pub(super) fn run(program: &TestProgram, names: &[String], is_full: bool, arguments: &[String]) -> Outcome {
     let mut command = program.command();
-    // The test harness reports times only with unstable options. This variable does not reach any compiler.
+    // The test harness reports times only with unstable options. It has been compiled already, so nothing else changes.
     command.env("RUSTC_BOOTSTRAP", "1").args(["-Zunstable-options", "--report-time"]);
     command.envs(is_full.then_some(("BRAMAH_FULL_TESTS", "1"))).arg("--exact").args(names).args(arguments);
     // Otherwise their times would include the wait for each other.
