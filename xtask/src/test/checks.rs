@@ -77,7 +77,7 @@ pub(super) fn run(root: &Path, tiers: &[Tier], is_full: bool) -> Result<Vec<Step
         Vec::from_iter(beside.join().expect("no panic").into_iter().chain([building]))
     });
     let Some(build) = build else { return Ok(steps) };
-    let listed = build.programs.iter().map(|program| Ok((program.clone(), rust_tests::list(program)?)));
+    let listed = build.programs.iter().map(|program| Ok((program.clone(), rust_tests::list(program, &[])?)));
     let (binaries, tests) = (workspace::target(root)?.join("debug"), listed.collect::<Result<_>>()?);
     let built = Built { root, tiers, is_full, binaries, tests, rest: OnceLock::new() };
     if is_quick {
@@ -193,7 +193,12 @@ impl Built<'_> {
                 for program in
                     self.rest()?.programs.iter().filter(|it| it.name.split('/').next() == Some(folder))
                 {
-                    outcome.add(rust_tests::run(program, &rust_tests::list(program)?, self.is_full, &[]));
+                    outcome.add(rust_tests::run(
+                        program,
+                        &rust_tests::list(program, &[])?,
+                        self.is_full,
+                        &[],
+                    ));
                 }
                 Ok(outcome)
             })

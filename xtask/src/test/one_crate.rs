@@ -22,12 +22,24 @@ pub(super) fn run(root: &Path, selection: Selection) -> Result<Vec<Step>> {
     let Selection { name, filter, is_full, mut arguments } = selection;
     let packages = packages(root)?;
     let (package, kind) = find(&name, &Vec::from_iter(packages.iter().map(String::as_str)))?;
+    // It is always given, and the test harness refuses it twice.
+    arguments.retain(|argument| argument != "--show-output");
+    arguments.splice(..0, Some(filter).filter(|filter| !filter.is_empty()));
+    let no_test = || match arguments.join(" ") {
+        selection if selection.is_empty() => format!("{name} has no tests"),
+        selection => format!("{name} has no test that {selection:?} selects"),
+    };
     if kind == "doc" {
-        arguments.push(filter);
-        return Ok(vec![Step::run("doc tests", || {
-            rust_tests::doc_tests(root, &["--package", package], &arguments)
-        })]);
+        let step =
+            Step::run("doc tests", || rust_tests::doc_tests(root, &["--package", package], &arguments));
+        ensure!(step.outcome.passed > 0 || !step.outcome.failures.is_empty(), no_test());
+        return Ok(vec![step]);
     }
+    ensure!(
+        kind != "it" || root.join("crates").join(folder_of(package)).join("tests/it").exists(),
+        "{} has no integration tests; those of a running replica are in server/it",
+        folder_of(package)
+    );
     let (command, mut built) = (build_command(package, kind)?, None);
     let mut steps = vec![Step::run("build", || {
         let build = built.insert(shared_build::build(root, &command)?);
@@ -35,14 +47,13 @@ pub(super) fn run(root: &Path, selection: Selection) -> Result<Vec<Step>> {
     })];
     let Some(build) = built else { return Ok(steps) };
     for program in &build.programs {
-        let mut names = rust_tests::list(program)?;
-        names.retain(|name| name.contains(&filter));
+        let names = rust_tests::list(program, &arguments)?;
         if !names.is_empty() {
             steps
                 .push(Step::run(&program.name, || Ok(rust_tests::run(program, &names, is_full, &arguments))));
         }
     }
-    ensure!(steps.len() > 1, "{name} has no test whose name contains {filter:?}");
+    ensure!(steps.len() > 1, no_test());
     Ok(steps)
 }
 
@@ -63,7 +74,10 @@ pub(super) fn unshared(root: &Path) -> Result<Vec<String>> {
 fn packages(root: &Path) -> Result<Vec<String>> {
     let metadata = workspace::metadata(root, &[], false)?;
     let packages = metadata["packages"].as_array().into_iter().flatten();
-    Ok(packages.filter_map(|package| package["name"].as_str()).map(str::to_owned).collect())
+    let mut names =
+        Vec::from_iter(packages.filter_map(|package| package["name"].as_str()).map(str::to_owned));
+    names.sort();
+    Ok(names)
 }
 
 /// The arguments of cargo that build one kind of a package's tests, or all of them.
@@ -79,9 +93,12 @@ fn build_command<'a>(package: &'a str, kind: &str) -> Result<Vec<&'a str>> {
     Ok([targets, &["--package", package], examples].concat())
 }
 
+fn folder_of(package: &str) -> &str {
+    package.strip_prefix("bramah-").unwrap_or(package)
+}
+
 /// The package that a folder or a package's name stands for, and the kind of test after it.
 fn find<'a>(name: &'a str, packages: &[&'a str]) -> Result<(&'a str, &'a str)> {
-    let folder_of = |package: &'a str| package.strip_prefix("bramah-").unwrap_or(package);
     let name = name.trim_start_matches("./").trim_start_matches("crates/");
     let (folder, kind) = name.split_once('/').unwrap_or((name, ""));
     let wanted = folder.replace('_', "-");

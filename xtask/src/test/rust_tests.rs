@@ -14,21 +14,30 @@ use crate::shared_build::{self, Build, TestProgram, has_component};
 /// The tests that inject faults into real processes. Only one of them runs at a time.
 pub(super) const REAL_FAULTS: &str = "real::";
 
-/// The names of a program's tests.
-pub(super) fn list(program: &TestProgram) -> Result<Vec<String>> {
-    let output = program.command().args(["--list", "--format=terse"]).output();
+/// The names of those tests of a program that these arguments of the test harness select.
+pub(super) fn list(program: &TestProgram, selection: &[String]) -> Result<Vec<String>> {
+    let output = program.command().args(["--list", "--format=terse"]).args(selection).output();
     let output = output.with_context(|| format!("cannot start {}", program.name))?;
-    ensure!(output.status.success(), "{} cannot list its tests", program.name);
+    ensure!(
+        output.status.success(),
+        "{} cannot list its tests: {}",
+        program.name,
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
     let text = String::from_utf8(output.stdout)?;
     Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
 }
 
-/// Runs the tests with these names. Without any, it runs all.
-pub(super) fn run(program: &TestProgram, names: &[String], is_full: bool, arguments: &[String]) -> Outcome {
+/// Runs the tests with these names. If they were listed with a `selection`, that is passed on in their place.
+pub(super) fn run(program: &TestProgram, names: &[String], is_full: bool, selection: &[String]) -> Outcome {
     let mut command = program.command();
     // The test harness reports times only with unstable options. It has been compiled already, so nothing else changes.
     command.env("RUSTC_BOOTSTRAP", "1").args(["-Zunstable-options", "--report-time"]);
-    command.envs(is_full.then_some(("BRAMAH_FULL_TESTS", "1"))).arg("--exact").args(names).args(arguments);
+    command.envs(is_full.then_some(("BRAMAH_FULL_TESTS", "1")));
+    match selection {
+        [] => command.arg("--exact").args(names),
+        _ => command.args(selection),
+    };
     // Otherwise their times would include the wait for each other.
     let is_serial = names.iter().all(|name| name.starts_with(REAL_FAULTS));
     count(&program.name, command, is_serial)
