@@ -62,6 +62,10 @@ tests:
         values: '1+0x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="audit_log"}'
         values: '1+0x60'
+      - series: 'bramah_lock_embargoes{job="bramah", instance="a", cause="fail_over"}'
+        values: '1+0x60'
+      - series: 'bramah_warnings{job="bramah", instance="a", about="mirror"}'
+        values: '1+0x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="other_cell"}'
         values: '1+0x60'
       - series: 'bramah_mounts{job="bramah", instance="a", state="closed"}'
@@ -121,6 +125,10 @@ tests:
           - labels: '{alertname="BramahMirrorStopped"}'
             value: 1
           - labels: '{alertname="BramahRoomRunsOut"}'
+            value: 1
+          - labels: '{alertname="BramahLocksWithheld"}'
+            value: 1
+          - labels: '{alertname="BramahMirrorNeedsAttention"}'
             value: 1
           - labels: '{alertname="BramahTwoCells"}'
             value: 1

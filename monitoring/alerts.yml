@@ -197,6 +197,25 @@ groups:
           summary: "A mirror of the cell {{ $labels.source }} has stopped, as {{ $labels.instance }} sees it"
           runbook: docs/monitoring.md#bramahmirrorstopped
 
+      - alert: BramahLocksWithheld
+        # Longer than the usual two minutes after a restore or a promotion.
+        expr: bramah_lock_embargoes > 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} withholds locks after a {{ $labels.cause }}"
+          runbook: docs/monitoring.md#bramahlockswithheld
+
+      - alert: BramahMirrorNeedsAttention
+        expr: bramah_warnings{about="mirror"} > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} warns about a mirror or another cell"
+          runbook: docs/monitoring.md#bramahmirrorneedsattention
+
       - alert: BramahTwoCells
         expr: bramah_warnings{about="other_cell"} > 0
         for: 1m

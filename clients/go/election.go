@@ -128,7 +128,7 @@ func (e Election) LeaderInfo(ctx context.Context) (info LeaderInfo, err error) {
 		}
 		err = c.router.At(ctx, e.path, func(_ context.Context, k *session.Keeper, _ string) error {
 			info.Leader = Leader{lock.Generation, value}
-			info.Sequencer = Sequencer{Path: c.router.SequencerPath(k, e.path), Instance: file.Instance, Generation: lock.Generation}
+			info.Sequencer = Sequencer{Path: c.router.SequencerPath(k, e.path, lock.HasMoved), Instance: file.Instance, Generation: lock.Generation}
 			for _, holder := range lock.Holders {
 				info.Session = holder.Session
 			}

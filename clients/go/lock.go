@@ -94,7 +94,7 @@ func (c *Client) acquire(ctx context.Context, handle *session.Handle, path strin
 	if err != nil {
 		return nil, err
 	}
-	path = c.router.SequencerPath(handle.Keeper(), path)
+	path = c.router.SequencerPath(handle.Keeper(), path, handle.HasMoved)
 	lock := &Lock{handle: handle, sequencer: Sequencer{path, handle.Instance, generation, settings.shared}}
 	if err := lock.Revalidate(ctx); err != nil {
 		return nil, err

@@ -272,10 +272,10 @@ spec:
             - name: data
               mountPath: /var/lib/bramah
             # For commands that `kubectl exec` runs.
-            - name: tmp
+            - name: bramah-tmp
               mountPath: /tmp
       volumes:
-        - name: tmp
+        - name: bramah-tmp
           emptyDir: {}
   volumeClaimTemplates:
     - metadata:

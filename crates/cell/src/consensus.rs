@@ -56,7 +56,7 @@ openraft::declare_raft_types!(
     #[allow(clippy::exhaustive_structs, reason = "released")]
     pub TypeConfig:
         D = EncodedBatch,
-        R = Applied,
+        R = Vec<bramah_machine::internal::Response>,
         NodeId = ReplicaId,
         Node = Member,
         AsyncRuntime = openraft_rt_tokio::TokioRuntime,

@@ -16,6 +16,7 @@ pub use crate::leader::while_leading;
 pub use crate::memory::{Gauge, MemoryUse};
 pub use crate::policy::{Hindrance, Serving};
 use crate::requests::Requests;
+pub use crate::requests::{Respond, Responses};
 use crate::spans::SpanRecorder;
 
 /// How long to wait for a new cell to raise its version. After that, a member is probably old or holds it back.
@@ -67,6 +68,11 @@ pub async fn until_state(cell: &Cell, condition: impl Fn(&State) -> bool) {
     while !cell.read(&condition) {
         entries.next().await;
     }
+}
+
+/// The same as [`Cell::submit`], with the replies and failures that the released types lack.
+pub fn submit(cell: &Cell, requests: Requests, deadline: Instant, respond: Respond) {
+    cell.as_replica().intake.submit(requests.submission_to(deadline, respond));
 }
 
 /// Forbids all further renewals of a session's lease. The cell must have the version for that.

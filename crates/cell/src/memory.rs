@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bramah_machine::internal::capacity_of_memory;
+use bramah_machine::internal::SetCapacity;
 
 /// The memory that a replica needs besides its data, unless that is more than half of its limit.
 const RESERVE_BYTES: u64 = 256 << 20;
@@ -78,6 +78,8 @@ impl MemoryUse {
 pub struct Memory {
     /// The size of the largest state that its memory and its disk can hold.
     pub capacity: u64,
+    /// Whether its disk sets that, and not its memory.
+    pub is_limited_by_disk: bool,
     /// Whether the process is near its limit, whatever the size of the state.
     pub is_short: bool,
 }
@@ -89,12 +91,18 @@ impl Memory {
         let begins = if was_short { limit / 100 * RECOVERED_PERCENT } else { Level::Short.begins(limit) };
         Memory {
             capacity: Self::capacity_within(limit),
+            is_limited_by_disk: false,
             is_short: resident > begins && (was_short || !is_stalled),
         }
     }
 
+    /// The capacity of a cell whose smallest voter this is.
+    pub(crate) fn limit(self) -> SetCapacity {
+        SetCapacity { bytes: Some(self.capacity), is_of_disk: self.is_limited_by_disk }
+    }
+
     pub(crate) fn capacity_within(limit: u64) -> u64 {
-        capacity_of_memory((limit - RESERVE_BYTES.min(limit / 2)) / 100 * DATA_PERCENT)
+        (limit - RESERVE_BYTES.min(limit / 2)) / 100 * DATA_PERCENT
     }
 
     /// How much the state and its temporary copies may take at once on a replica with this capacity.

@@ -8,14 +8,19 @@ use bramah_wire::v1::failure::{Code as Wire, Reason};
 /// Marks a call that went to the wrong cell. Programs expect an [`Error::InvalidArgument`] for it, which can get no field
 /// for the reason. Only [`Error::in_wrong_cell`] sets this mark, whatever text the cell has sent.
 const WRONG_CELL: &str = "wrong cell: ";
+/// The same for [`Error::is_tree_too_large`].
+const TREE_TOO_LARGE: &str = "too many nodes: ";
 
 /// The reason of a failure.
 fn reason_of(failure: &v1::Failure) -> Reason {
     // The fallback for older replicas and session proxies, which send no reason.
-    if failure.reason == 0 && failure.message.starts_with("wrong cell: ") {
-        return Reason::WrongCell;
+    match failure.reason {
+        0 if failure.message.starts_with("wrong cell: ") => Reason::WrongCell,
+        0 if failure.message.starts_with("at most 100000 nodes below others are deleted") => {
+            Reason::TreeTooLarge
+        }
+        _ => failure.reason(),
     }
-    failure.reason()
 }
 
 /// Why a call failed. The message says what happened, what was affected, and what to do next.
@@ -370,6 +375,9 @@ impl Error {
         match code {
             Wire::InvalidArgument => match (reason, message.trim_start_matches(WRONG_CELL)) {
                 (Reason::WrongCell, why) => Self::in_wrong_cell(why),
+                (Reason::TreeTooLarge, why) => {
+                    Self::InvalidArgument { message: [TREE_TOO_LARGE, why].concat() }
+                }
                 (_, why) => Self::InvalidArgument { message: why.to_owned() },
             },
             Wire::NotFound => Self::NotFound { message },
@@ -408,6 +416,12 @@ impl Error {
         }
     }
 
+    /// Whether a recursive deletion was refused because the subtree has too many nodes for one step.
+    #[must_use]
+    pub fn is_tree_too_large(&self) -> bool {
+        matches!(self, Self::InvalidArgument { message } if message.starts_with(TREE_TOO_LARGE))
+    }
+
     /// The call belongs to another cell, or the client's map is out of date.
     pub(crate) fn in_wrong_cell(why: &str) -> Self {
         Self::InvalidArgument { message: [WRONG_CELL, why].concat() }
@@ -425,6 +439,7 @@ impl Error {
     /// Names the cell in errors that concern it, and not just a node.
     pub(crate) fn of_cell(mut self, cell: &str) -> Self {
         if self.wrong_cell().is_none()
+            && !self.is_tree_too_large()
             && let Self::InvalidArgument { message }
             | Self::Unavailable { message, .. }
             | Self::DeadlineExceeded { message, .. }

@@ -78,6 +78,7 @@
 
 // Each module uses only those above it.
 mod error;
+mod embargo;
 mod node;
 
 mod cell_map;
@@ -108,7 +109,9 @@ pub use api::health::HealthCheck;
 pub use api::lock::{Lock, LockRequest, Wanted};
 pub use api::locking::{LockMode, LockStatus};
 pub use api::members::{MemberAddresses, MemberChange};
-pub use api::mirrors::{MirrorComparison, MirrorSide, MirrorState, MirrorStatus, Mirrored, Promotion};
+pub use api::mirrors::{
+    Follower, MirrorComparison, MirrorSide, MirrorState, MirrorStatus, Mirrored, Promotion,
+};
 pub use api::other_sessions::{OpenHandle, SessionDetails};
 pub use api::request::Request;
 pub use api::sequencer::{InvalidSequencer, Sequencer, SequencerCheck, StaleSequencer};
@@ -119,6 +122,7 @@ pub use api::txn::{Comparison, Guard, Txn, TxnOp, TxnOutcome, TxnResult};
 pub use api::undone_switches::UndoneSwitch;
 pub use api::watch::{Watch, WatchRequest};
 pub use cell_map::{CellMap, KnownCell, Mount, MountState};
+pub use embargo::WithheldLocks;
 pub use error::{Code, Error, with_causes};
 pub use node::{AclNames, Kind, Stat};
 #[cfg(feature = "recipes")]

@@ -2,20 +2,24 @@
 
 use crate::acl::Principal;
 use crate::caller::Caller;
+use crate::disguise::released;
 use crate::failure::Failure;
 use crate::keys::KEYS_SHARE_BYTES;
 use crate::keys::Keys;
 use crate::keyspace::{COMPARES_PER_ENTRY, Call, Effects, GROUP};
 use crate::op::Op;
 use crate::permissions::check_sender;
-use crate::reply::Reply;
+use crate::reply::{Opened, Reply};
+use crate::response::Response;
 use crate::session::KEPT_SHARE_BYTES;
 use crate::state::WORK_PER_ENTRY;
+use crate::state::counts::has_moved;
 use crate::tagged::TAGGED_VERSION;
+use crate::version::{EMBARGO_VERSION, LAPSE_VERSION};
 use crate::{
-    Answer, Batch, BatchError, Command, Conditions, CreateDirectory, Creation, Event, HISTORY_VERSION,
-    Identity, Increment, Invalid, LogEntry, OpenNode, Outcome, Refusal, Request, ResetCounter, SessionId,
-    SetContents, State, kept, mirror, planted,
+    Acquire, Answer, Batch, BatchError, Command, Conditions, CreateDirectory, Creation, Event,
+    HISTORY_VERSION, Identity, Increment, Invalid, LogEntry, OpenNode, Outcome, Refusal, Request,
+    ResetCounter, SessionId, SetContents, State, kept, mirror, planted,
 };
 
 /// The answer to a transaction with this many operations is no larger than a refusal.
@@ -44,6 +48,22 @@ fn keyspace_calls(requests: &[Request]) -> impl Iterator<Item = &Call> {
         Command::Keyspace(call) => Some(&**call),
         _ => None,
     })
+}
+
+/// The same as [`State::apply_entry`], with all that the responses say.
+pub fn respond(
+    state: &mut State,
+    entry: LogEntry,
+    term: u64,
+    events: &mut Vec<Event>,
+    effects: &mut Effects,
+) -> Vec<Response> {
+    let seen = events.len();
+    let responses = state.apply_requests(entry, term, events, effects);
+    if cfg!(debug_assertions) {
+        state.assert_invariants_after(&events[seen..]);
+    }
+    responses
 }
 
 impl State {
@@ -86,12 +106,7 @@ impl State {
         events: &mut Vec<Event>,
         effects: &mut Effects,
     ) -> Vec<Outcome> {
-        let seen = events.len();
-        let outcomes = self.apply_requests(entry, term, events, effects);
-        if cfg!(debug_assertions) {
-            self.assert_invariants_after(&events[seen..]);
-        }
-        outcomes
+        respond(self, entry, term, events, effects).into_iter().map(released).collect()
     }
 
     /// The same, without a check of the invariants.
@@ -101,7 +116,7 @@ impl State {
         term: u64,
         events: &mut Vec<Event>,
         effects: &mut Effects,
-    ) -> Vec<Outcome> {
+    ) -> Vec<Response> {
         let (mut conditions, mut tagged) = (conditions.iter().peekable(), tagged.into_iter().peekable());
         let (moment, changes) = (Moment { time_ms: batch.time_ms, term }, &mut Changes { events, effects });
         let mut outcomes = Vec::with_capacity(batch.requests.len());
@@ -117,7 +132,7 @@ impl State {
                 None => request.into_op(),
                 Some((_, op)) if self.version >= TAGGED_VERSION => (request.identity, op),
                 Some(_) => {
-                    outcomes.push(Err(Refusal::invalid(TAGGED_TOO_EARLY)));
+                    outcomes.push(Err(Refusal::invalid(TAGGED_TOO_EARLY).into()));
                     continue;
                 }
             };
@@ -158,7 +173,13 @@ impl State {
     pub fn apply(&mut self, request: Request, moment: Moment, events: &mut Vec<Event>) -> Outcome {
         (self.work_left, self.compares_left) = (WORK_PER_ENTRY, COMPARES_PER_ENTRY);
         let (sender, op) = request.into_op();
-        self.apply_next(sender, op, None, moment, &mut Changes { events, effects: &mut Effects::default() })
+        released(self.apply_next(
+            sender,
+            op,
+            None,
+            moment,
+            &mut Changes { events, effects: &mut Effects::default() },
+        ))
     }
 
     fn apply_next(
@@ -168,18 +189,19 @@ impl State {
         conditions: Option<&Conditions>,
         moment: Moment,
         changes: &mut Changes<'_>,
-    ) -> Outcome {
+    ) -> Response {
         self.time_ms = self.time_ms.max(moment.time_ms);
         self.highest_term = self.highest_term.max(moment.term);
         self.keys.clear_expired(self.time_ms);
         self.nonces.clear_expired(self.time_ms);
         self.count_bookkeeping();
         self.tree.revisions.begin();
+        self.embargoes.pass_time(self.time_ms);
         self.end_lock_delays(changes.events);
         self.clear_orphaned_delays();
         let outcome = self.answer(sender, op, conditions, changes);
         self.locks.merge_wanted(changes.events);
-        if self.version >= 2 { outcome } else { outcome.map_err(Refusal::with_text) }
+        if self.version >= 2 { outcome } else { outcome.map_err(|it| it.map_plain(Refusal::with_text)) }
     }
 
     /// Executes a request, or finds the answer that its first copy got.
@@ -189,7 +211,7 @@ impl State {
         op: Op,
         conditions: Option<&Conditions>,
         changes: &mut Changes<'_>,
-    ) -> Outcome {
+    ) -> Response {
         check_sender(&sender, &op)?;
         let (principal, key) = match sender {
             Identity::Session { session, number, confirmed } => {
@@ -203,7 +225,8 @@ impl State {
             // The keyspace recognises copies and refuses callers by itself, and tells the sender in the effects.
             (None, Op::Plain(Command::Keyspace(call))) => {
                 let is_revoked = conditions.is_some_and(|conditions| self.check_token(conditions).is_err());
-                self.call_keyspace(*call, &principal, is_revoked, changes.effects).map(Answer::from)
+                let reply = self.call_keyspace(*call, &principal, is_revoked, changes.effects)?;
+                self.as_stored(Ok(reply))
             }
             (None, op) => self.perform(op, conditions, &Caller::sessionless(principal), changes),
             (Some(key), op) => {
@@ -222,7 +245,7 @@ impl State {
         op: Op,
         conditions: Option<&Conditions>,
         changes: &mut Changes<'_>,
-    ) -> Outcome {
+    ) -> Response {
         if let Some(outcome) = self.sessions.admit(session, number, confirmed, self.version)? {
             return outcome;
         }
@@ -270,14 +293,14 @@ impl State {
         conditions: Option<&Conditions>,
         caller: &Caller,
         changes: &mut Changes<'_>,
-    ) -> Outcome {
+    ) -> Response {
         let (now_ms, opens) = (self.time_ms, matches!(op, Op::Plain(Command::OpenSession(_))));
         let version = self.version;
         if let Some(outcome) = self.keys_for(opens).admit(&key, &caller.principal, now_ms, version)? {
             return outcome;
         }
         if !opens && self.is_crowded() && self.keys.owners.of(&caller.principal) >= KEYS_SHARE_BYTES {
-            return Err(self.keys.too_many(now_ms));
+            return Err(self.keys.too_many(now_ms).into());
         }
         let outcome = self.perform(op, conditions, caller, changes);
         if !is_overload(&outcome) {
@@ -289,9 +312,9 @@ impl State {
     }
 
     /// The part of an outcome that is kept for copies of the command.
-    fn to_keep(&self, outcome: &Outcome) -> Outcome {
+    fn to_keep(&self, outcome: &Response) -> Response {
         match planted::rules(self.version) {
-            1 => outcome.clone().map_err(Refusal::with_text),
+            1 => outcome.clone().map_err(|it| it.map_plain(Refusal::with_text)),
             _ => kept::abridged(outcome),
         }
     }
@@ -302,16 +325,25 @@ impl State {
         if opens { &mut self.nonces } else { &mut self.keys }
     }
 
-    /// Checks and executes a command. Here its result becomes the outcome that the state keeps and replicas exchange.
+    /// Checks and executes a command.
     fn perform(
         &mut self,
         op: Op,
         conditions: Option<&Conditions>,
         caller: &Caller,
         changes: &mut Changes<'_>,
-    ) -> Outcome {
-        self.check(&op, conditions, caller)?;
-        Ok(self.execute(op, caller, changes)?.into())
+    ) -> Response {
+        let acquire = conditions.and_then(|it| it.acquire);
+        let response =
+            self.check(&op, conditions, caller).and_then(|()| self.execute(op, acquire, caller, changes));
+        self.as_stored(response)
+    }
+
+    fn as_stored(&self, response: Response) -> Response {
+        match self.version {
+            EMBARGO_VERSION.. => response,
+            _ => Ok(Reply::Plain(released(response)?)),
+        }
     }
 
     /// The first refusal is kept, so the order of these checks is a rule of the replicated state.
@@ -345,16 +377,23 @@ impl State {
         }
     }
 
-    fn execute(&mut self, op: Op, caller: &Caller, changes: &mut Changes<'_>) -> Result<Reply, Failure> {
+    fn execute(
+        &mut self,
+        op: Op,
+        acquire: Option<bool>,
+        caller: &Caller,
+        changes: &mut Changes<'_>,
+    ) -> Response {
         let Changes { events, effects } = changes;
         Ok(match op {
             Op::Plain(Command::Txn(txn)) => Reply::Plain(txn.apply(self, caller, events)?),
-            Op::Plain(command) => Reply::Plain(self.carry_out(command, caller, events)?),
+            Op::Plain(Command::OpenNode(open)) => self.open(open, acquire, caller, events)?,
+            Op::Plain(command) => self.carry_out(command, caller, events)?,
             Op::WriteMap(write) => Reply::Plain(write.apply(self, events)?),
             Op::Mirror(command) => self.apply_to_mirror(*command, &caller.principal, events, effects)?,
             Op::MalformedMirror => return Err(mirror::malformed().into()),
-            Op::SetCapacity(bytes) => {
-                self.set_capacity(bytes);
+            Op::SetCapacity(set) => {
+                set.apply(self);
                 Reply::DONE
             }
             Op::NameHistory { raise, id } => Reply::Plain(raise.apply_with_history(id, self)?),
@@ -391,18 +430,45 @@ impl State {
         events: &mut Vec<Event>,
     ) -> Outcome {
         self.permissions_of_command(&caller.principal).permit_command(&command)?;
-        self.carry_out(command, caller, events)
+        released(self.carry_out(command, caller, events))
+    }
+
+    /// Opens a handle. With `acquire`, it also takes the lock if that is free.
+    fn open(
+        &mut self,
+        mut open: OpenNode,
+        mut acquire: Option<bool>,
+        caller: &Caller,
+        events: &mut Vec<Event>,
+    ) -> Response {
+        if let Some(shared) = open.acquires().filter(|_| self.version >= LAPSE_VERSION) {
+            (acquire, open.within) = (Some(shared), None);
+        }
+        let has_moved = has_moved(self, &open.path);
+        let reply = self.carry_out(Command::OpenNode(open), caller, events)?;
+        let Reply::Plain(Answer::NodeOpened { handle, instance, created }) = reply else { return Ok(reply) };
+        let session = caller.session()?;
+        // The client learns why it cannot have the lock when it asks for it again.
+        let acquired = acquire.and_then(|shared| {
+            match (Acquire { handle, shared, wait: false }).apply(self, session, events) {
+                Ok(Reply::Plain(Answer::LockAcquired { generation, shared })) => Some((generation, shared)),
+                _ => None,
+            }
+        });
+        Ok(Reply::Opened(Opened { handle, instance, created, acquired, has_moved }))
     }
 
     /// Executes any plain command but a transaction.
-    fn carry_out(&mut self, command: Command, caller: &Caller, events: &mut Vec<Event>) -> Outcome {
+    fn carry_out(&mut self, command: Command, caller: &Caller, events: &mut Vec<Event>) -> Response {
         if self.work_left == 0 {
             self.check_work(self.missing_ancestors(&command))?;
         }
         let instances = self.tree.instances;
         let outcome = self.dispatch(command, caller, events);
         self.count_work((self.tree.instances - instances) as usize);
-        outcome.map_err(|refusal| self.permissions_of_command(&caller.principal).redacted(refusal))
+        outcome.map_err(|it| {
+            it.map_plain(|refusal| self.permissions_of_command(&caller.principal).redacted(refusal))
+        })
     }
 
     /// How many directories a command would create besides its node.
@@ -418,8 +484,8 @@ impl State {
         self.tree.ancestors(path, true).map_or(0, |(_, missing)| missing.len())
     }
 
-    fn dispatch(&mut self, command: Command, caller: &Caller, events: &mut Vec<Event>) -> Outcome {
-        match command {
+    fn dispatch(&mut self, command: Command, caller: &Caller, events: &mut Vec<Event>) -> Response {
+        let outcome = match command {
             Command::OpenSession(command) => command.apply(self, &caller.principal),
             Command::EndSession(command) => command.apply(self, events),
             Command::ExpireSession(command) => command.apply(self, events),
@@ -434,7 +500,7 @@ impl State {
             Command::OpenNode(command) => command.apply(self, caller.session()?, events),
             Command::CloseHandles(command) => command.apply(self, caller.session()?, events),
             Command::RevokeHandle(command) => command.apply(self, events),
-            Command::Acquire(command) => command.apply(self, caller.session()?, events),
+            Command::Acquire(command) => return command.apply(self, caller.session()?, events),
             Command::CancelAcquire(command) => command.apply(self, caller.session()?, events),
             Command::Release(command) => command.apply(self, caller.session()?, events),
             Command::SetSequencer(command) => command.apply(self, caller.session()?),
@@ -445,10 +511,11 @@ impl State {
             Command::DeclareCache(command) => command.apply(self, caller.session()?),
             Command::Keyspace(_) => Err(Refusal::invalid("a call of the keyspace has no session and no key")),
             Command::Txn(_) => Err(Refusal::Invalid(Invalid::TxnInTxn)),
-        }
+        };
+        Ok(Reply::Plain(outcome?))
     }
 }
 
-fn is_overload(outcome: &Outcome) -> bool {
-    matches!(outcome, Err(refusal) if refusal.is_overload())
+fn is_overload(outcome: &Response) -> bool {
+    matches!(outcome, Err(Failure::Plain(refusal)) if refusal.is_overload())
 }

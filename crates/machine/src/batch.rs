@@ -5,7 +5,8 @@
 //! time     u64 LE  milliseconds since the Unix epoch
 //! count    u32 LE  requests that follow
 //! count ×  u32 LE  length of the request in bytes
-//!          ...     the request, postcard or tagged; if it has conditions, then the byte 0xC0 and these, postcard
+//!          ...     the request, postcard or tagged; if it has conditions, then the byte 0xC0 and these, postcard;
+//!                  if it is an opening that also acquires the lock, then the byte 0xC1 and whether it shares it
 //! wall     u64 LE  in version 3: the time of day at the leader, in milliseconds since the Unix epoch
 //! ```
 
@@ -14,6 +15,7 @@ use thiserror::Error;
 
 use crate::keyspace::MAX_LARGE_CALL_BYTES;
 use crate::op::Op;
+use crate::response::{Response, Stored};
 use crate::tagged::{self, Tagged};
 use crate::{Command, Conditions, Identity, MAX_CONTENTS_BYTES, NEWEST_VERSION, Outcome, Request};
 
@@ -30,6 +32,7 @@ const STAMPED_VERSION: u8 = 3;
 const HEADER_BYTES: usize = 1 + 8 + 4;
 const LENGTH_BYTES: usize = 4;
 const CONDITIONS_FOLLOW: u8 = 0xc0;
+const ACQUIRES: u8 = 0xc1;
 /// What a [`Request`] has in place of a tagged command.
 const PLACEHOLDER: Command = Command::PassTime;
 
@@ -193,11 +196,12 @@ pub fn encode_tagged(
     Ok(encoded)
 }
 
-fn with_conditions(request: Vec<u8>, conditions: &Conditions) -> Result<Vec<u8>, BatchError> {
-    if *conditions == Conditions::NONE {
-        return Ok(request);
+fn with_conditions(mut request: Vec<u8>, conditions: &Conditions) -> Result<Vec<u8>, BatchError> {
+    if *conditions != (Conditions { acquire: conditions.acquire, ..Conditions::NONE }) {
+        request = postcard::to_extend(&(CONDITIONS_FOLLOW, conditions), request).map_err(encoding)?;
     }
-    postcard::to_extend(&(CONDITIONS_FOLLOW, conditions), request).map_err(encoding)
+    request.extend(conditions.acquire.into_iter().flat_map(|shared| [ACQUIRES, shared.into()]));
+    Ok(request)
 }
 
 impl Batch {
@@ -375,7 +379,8 @@ pub fn decode_touching(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
         match tagged.as_deref() {
             None => touching.push(request),
             Some(
-                Op::RevokeSession(_)
+                Op::SetCapacity(_)
+                | Op::RevokeSession(_)
                 | Op::RecordLapses(_)
                 | Op::BeginTimeline(_)
                 | Op::SetSpare(_)
@@ -389,13 +394,27 @@ pub fn decode_touching(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
     Ok(touching)
 }
 
-/// Encodes outcomes to send them to another replica.
+/// Encodes responses to send them to another replica.
+pub fn encode_responses(responses: &[Response]) -> Result<Vec<u8>, BatchError> {
+    postcard::to_stdvec(&Vec::from_iter(responses.iter().map(Stored))).map_err(encoding)
+}
+
+/// Decodes what [`encode_responses`] encoded.
+pub fn decode_responses(encoded: &[u8]) -> Result<Vec<Response>, BatchError> {
+    Ok(decode_list(encoded)?.into_iter().map(|Stored(response)| response).collect())
+}
+
+/// Encodes outcomes as [`encode_responses`] encodes plain ones.
 pub fn encode_outcomes(outcomes: &[Outcome]) -> Result<Vec<u8>, BatchError> {
     postcard::to_stdvec(outcomes).map_err(encoding)
 }
 
 /// Decodes what [`encode_outcomes`] encoded.
 pub fn decode_outcomes(encoded: &[u8]) -> Result<Vec<Outcome>, BatchError> {
+    decode_list(encoded)
+}
+
+fn decode_list<T: serde::de::DeserializeOwned>(encoded: &[u8]) -> Result<Vec<T>, BatchError> {
     let bad = |why: String| BatchError::BadOutcomes { why };
     match postcard::take_from_bytes(encoded) {
         Ok((outcomes, [])) => Ok(outcomes),
@@ -457,6 +476,10 @@ impl Decoded {
         if let [CONDITIONS_FOLLOW, more @ ..] = rest {
             let (decoded, after) = postcard::take_from_bytes(more).map_err(|error| bad(error.to_string()))?;
             (conditions, rest) = (Some(decoded), after);
+        }
+        if let [ACQUIRES, shared @ (0 | 1), after @ ..] = rest {
+            conditions.get_or_insert(Conditions::NONE).acquire = Some(*shared == 1);
+            rest = after;
         }
         if !rest.is_empty() {
             return Err(bad(format!("{} bytes follow it", rest.len())));

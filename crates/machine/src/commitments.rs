@@ -12,15 +12,13 @@ use crate::mirror::Holder;
 use crate::mirror_table::Mirror;
 use crate::{CellMap, MAX_CONTENTS_BYTES, Path, Quota, SetContents, State};
 
-/// What a cell has left to other cells, as mounts or mirrors, which cells hold its data, the tokens that it has revoked, and the
-/// longest lease of a lock.
+/// What a cell has left to other cells, as mounts or mirrors, which cells hold its data, and the tokens that it has revoked.
 #[derive(Debug)]
 pub struct Commitments {
     map: Arc<CellMap>,
     mirrors: Vec<Mirror>,
     holders: Vec<(String, Holder)>,
     revoked_tokens: Option<Bytes>,
-    lock_ttl: i64,
 }
 
 fn revoked_tokens() -> Path {
@@ -37,7 +35,6 @@ impl State {
             mirrors: self.mirrors().cloned().collect(),
             holders: self.holders().collect(),
             revoked_tokens,
-            lock_ttl: self.keyspace.longest_lock_ttl(self.longest_lock_ttl()),
         }
     }
 
@@ -46,14 +43,12 @@ impl State {
         self.close_later_mounts(&later.map);
         self.pause_later_mirrors(&later.mirrors);
         self.keep_later_holders(&later.holders);
-        self.note_lock_ttl(later.lock_ttl);
         later.revoked_tokens.iter().for_each(|list| self.revoke_again(list));
     }
 
-    /// The same for the one commitment that counts from another history too: its clients may still hold locks.
-    pub fn keep_leases_of(&mut self, other: &Commitments) {
-        self.note_lock_ttl(other.lock_ttl);
-    }
+    /// Does nothing.
+    #[deprecated(note = "a past lease delays no lock")]
+    pub fn keep_leases_of(&mut self, _: &Commitments) {}
 
     /// Adds to the list, because emptying it may be the accident that the restore undoes.
     fn revoke_again(&mut self, later: &Bytes) {
@@ -78,7 +73,7 @@ impl State {
         if let Some(quota) = quota {
             let _ = self.tree.set_quota(acl, quota);
         }
-        self.set_capacity(capacity);
+        self.tree.quotas.capacity = capacity;
     }
 }
 

@@ -10,6 +10,7 @@ use crate::disguise::{decode_step, encode_step, step_key};
 use crate::failure::Failure;
 use crate::keys::KeptAnswer;
 use crate::op::Op;
+use crate::ownership::check_mounted;
 use crate::{Command, MAX_KEYS_BYTES, Path, Principal, Refusal, SessionId, State};
 
 /// How long the last step on a subject is remembered: longer than any request lasts.
@@ -29,6 +30,9 @@ pub struct Conditions {
     pub created_by: Option<(Path, u64)>,
     /// The cell [knows of a mount](State::check_mounted) that contains this path.
     pub mounted: Option<Path>,
+    /// An opening also acquires the lock if that is free, and shares it if this is true. It needs cell version 7.
+    #[serde(skip)]
+    pub acquire: Option<bool>,
 }
 
 /// Marks a numbered command as a step on a subject, such as a lock.
@@ -50,7 +54,8 @@ impl SessionStep {
 
 impl Conditions {
     /// No conditions.
-    pub const NONE: Conditions = Conditions { token: None, step: None, created_by: None, mounted: None };
+    pub const NONE: Conditions =
+        Conditions { token: None, step: None, created_by: None, mounted: None, acquire: None };
 }
 
 #[doc(hidden)]
@@ -109,7 +114,7 @@ impl State {
         match op {
             Op::Plain(_) | Op::WriteMap(_) => {
                 self.check_token(conditions)?;
-                conditions.mounted.iter().try_for_each(|path| self.check_mounted(path))?;
+                conditions.mounted.iter().try_for_each(|path| check_mounted(self, path))?;
                 Ok(self.check_created_by(conditions, op, caller)?)
             }
             Op::Mirror(_) | Op::MalformedMirror => self.check_token(conditions),

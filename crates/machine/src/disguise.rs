@@ -1,18 +1,23 @@
-//! How cell version 5 fits new commands, replies and failures into the released enums, which cannot grow.
+//! How cell versions 5 and 6 fit new commands, replies, failures and state into older forms.
 //!
-//! Logs and snapshots contain these encodings, so they never change (docs/formats.md). No other module knows them.
-//! Commands of later versions need no disguise: they are [tagged](crate::tagged).
+//! Logs and snapshots contain these encodings, so they never change (docs/formats.md). No other module knows them. Later
+//! versions need none: they have [tagged](crate::tagged) commands, [responses](crate::response) and additions to snapshots.
+//! The released API still has only the older forms, so it gets these too.
 
 use bytes::Bytes;
 
+use crate::capacity::SetCapacity;
+use crate::embargo::Cause;
 use crate::failure::Failure;
+use crate::keyspace::link::{Link, Phase};
 use crate::map_change::WriteMap;
 use crate::mirror::{MirrorCommand, OVERTAKEN};
 use crate::op::Op;
-use crate::reply::{MirrorEnd, Renewal, Reply};
+use crate::reply::{MirrorEnd, Opened, Renewal, Reply};
+use crate::response::Response;
 use crate::{
-    Answer, CellMap, Command, HISTORY_VERSION, Identity, MAP_PATH, Outcome, Path, RaiseVersion, Refusal,
-    Request, SessionId, SetContents,
+    Answer, CellMap, Command, HISTORY_VERSION, HandleId, Identity, MAP_PATH, OpenNode, Outcome, Path,
+    RaiseVersion, Refusal, Request, SessionId, SetContents,
 };
 
 // Commands travel as writes to internal names, or in the idempotency key of a command that only the leader sends.
@@ -111,7 +116,7 @@ fn disguised<C>(identity: &Identity, command: &Command) -> Option<Op<C>> {
         }
         Command::PassTime => {
             let bytes = number_in(identity)?;
-            Some(Op::SetCapacity((bytes != NO_CAPACITY).then_some(bytes)))
+            Some(Op::SetCapacity(SetCapacity::decode((bytes != NO_CAPACITY).then_some(bytes))))
         }
         Command::RaiseVersion(raise) if raise.to >= HISTORY_VERSION => {
             Some(Op::NameHistory { raise: *raise, id: number_in(identity)? })
@@ -120,7 +125,64 @@ fn disguised<C>(identity: &Identity, command: &Command) -> Option<Op<C>> {
     }
 }
 
-// Replies travel as the value of a counter. Only the sender of the command can tell them apart.
+// The lowest bit of a capacity says that a disk sets it.
+
+pub(crate) fn is_capacity_of_disk(capacity: u64) -> bool {
+    capacity & 1 == 1
+}
+
+impl SetCapacity {
+    /// The number that stands for it in older versions, and in what is sent to replicas that may have one.
+    pub fn encode(self) -> Option<u64> {
+        self.bytes.map(|bytes| bytes & !1 | u64::from(self.is_of_disk))
+    }
+
+    /// The meaning of such a number.
+    pub fn decode(bytes: Option<u64>) -> SetCapacity {
+        SetCapacity { bytes, is_of_disk: bytes.is_some_and(is_capacity_of_disk) }
+    }
+}
+
+/// A move that returns from a restart has a reason only if its standby had ended.
+pub(crate) fn was_alone(link: &Link) -> bool {
+    link.phase == Phase::Returning && !link.why.is_empty()
+}
+
+/// No handle has these numbers. As [`OpenNode::within`] they ask for the lock, exclusive or shared.
+const ACQUIRING: [HandleId; 2] = [HandleId(u64::MAX), HandleId(u64::MAX - 1)];
+
+#[doc(hidden)]
+impl OpenNode {
+    /// Also acquires the lock if it is free, in the encoding of cell version 6.
+    #[must_use]
+    pub fn acquiring(self, shared: bool) -> OpenNode {
+        OpenNode { within: self.within.or(Some(ACQUIRING[usize::from(shared)])), ..self }
+    }
+
+    /// Whether the lock is to be shared, if the command asks for it in that way.
+    pub fn acquires(&self) -> Option<bool> {
+        ACQUIRING.iter().position(|mark| self.within == Some(*mark)).map(|index| index == 1)
+    }
+}
+
+/// A response in the released form.
+pub fn released(response: Response) -> Outcome {
+    response.map(Answer::from).map_err(Refusal::from)
+}
+
+/// Finds the meaning of a response that an older cell version or the released API may have disguised.
+pub fn revealed(response: Response) -> Response {
+    match response {
+        Ok(Reply::Plain(answer)) => {
+            Ok(opened_and_acquired(&answer).map_or(Reply::Plain(answer), Reply::Opened))
+        }
+        Err(Failure::Plain(refusal)) => Err(Failure::of_released(refusal)),
+        newer => newer,
+    }
+}
+
+// An opening that has acquired the lock travels as a transaction. Other replies travel as the value of a counter, and only the
+// sender of the command can tell them apart.
 
 impl From<Reply> for Answer {
     fn from(reply: Reply) -> Answer {
@@ -132,23 +194,49 @@ impl From<Reply> for Answer {
             Reply::MirrorEnded(MirrorEnd { deleted, revision }) => {
                 Answer::Counter { value: deleted.cast_signed(), revision }
             }
+            Reply::Opened(Opened { handle, instance, created, acquired, .. }) => {
+                let opened = Answer::NodeOpened { handle, instance, created };
+                let Some((generation, shared)) = acquired else { return opened };
+                Answer::Txn { held: true, answers: vec![opened, Answer::LockAcquired { generation, shared }] }
+            }
+            Reply::Withheld { waiters, .. } => Answer::LockWaiting { waiters },
         }
     }
 }
 
+fn opened_and_acquired(answer: &Answer) -> Option<Opened> {
+    let Answer::Txn { answers, .. } = answer else { return None };
+    let [Answer::NodeOpened { handle, instance, created }, Answer::LockAcquired { generation, shared }] =
+        answers[..]
+    else {
+        return None;
+    };
+    Some(Opened { handle, instance, created, acquired: Some((generation, shared)), has_moved: false })
+}
+
 impl Renewal {
-    /// Reads the answer to a keyspace call; `None` unless the call renewed a lease.
-    pub fn of(answer: &Answer) -> Option<Renewal> {
-        let Answer::Counter { value, revision } = *answer else { return None };
-        Some(Renewal { ttl: value, revision: revision.cast_signed() })
+    /// Reads the reply to a keyspace call; `None` unless the call renewed a lease.
+    pub fn of(reply: &Reply) -> Option<Renewal> {
+        match *reply {
+            Reply::LeaseRenewed(renewal) => Some(renewal),
+            Reply::Plain(Answer::Counter { value, revision }) => {
+                Some(Renewal { ttl: value, revision: revision.cast_signed() })
+            }
+            _ => None,
+        }
     }
 }
 
 impl MirrorEnd {
-    /// Reads the answer to a [`MirrorCommand`]; `None` unless the command promoted or removed the mirror.
-    pub fn of(answer: &Answer) -> Option<MirrorEnd> {
-        let Answer::Counter { value, revision } = *answer else { return None };
-        Some(MirrorEnd { deleted: value.unsigned_abs(), revision })
+    /// Reads the reply to a [`MirrorCommand`]; `None` unless the command promoted or removed the mirror.
+    pub fn of(reply: &Reply) -> Option<MirrorEnd> {
+        match *reply {
+            Reply::MirrorEnded(end) => Some(end),
+            Reply::Plain(Answer::Counter { value, revision }) => {
+                Some(MirrorEnd { deleted: value.unsigned_abs(), revision })
+            }
+            _ => None,
+        }
     }
 }
 
@@ -159,12 +247,12 @@ pub(crate) fn step_key(session: SessionId, subject: u64) -> Vec<u8> {
     [&b"step:"[..], &session.0.to_le_bytes(), &subject.to_le_bytes()].concat()
 }
 
-pub(crate) fn encode_step(number: u64) -> Outcome {
-    Ok(Answer::Deleted { revision: number })
+pub(crate) fn encode_step(number: u64) -> Response {
+    Ok(Reply::Plain(Answer::Deleted { revision: number }))
 }
 
-pub(crate) fn decode_step(kept: &Outcome) -> Option<u64> {
-    let Ok(Answer::Deleted { revision: number }) = kept else { return None };
+pub(crate) fn decode_step(kept: &Response) -> Option<u64> {
+    let Ok(Reply::Plain(Answer::Deleted { revision: number })) = kept else { return None };
     Some(*number)
 }
 
@@ -181,14 +269,21 @@ impl From<Failure> for Refusal {
             Failure::WrongCell { why } => Refusal::invalid(format!("{WRONG_CELL}{why}")),
             Failure::TokenRevoked => Refusal::invalid(TOKEN_REVOKED),
             Failure::MirrorOvertaken => Refusal::invalid(OVERTAKEN),
+            Failure::Withheld { path, waiters, notice } => match &notice.embargo.cause {
+                Cause::FailOver(cell) => Refusal::invalid(format!(
+                    "the cell {cell} has taken over {}, and grants its locks; use that cell, or run `bramah cell resume` here",
+                    notice.embargo.scope
+                )),
+                _ => Refusal::LockHeld { path, holders: 0, waiters },
+            },
             Failure::Plain(refusal) => refusal,
         }
     }
 }
 
-/// A transaction gets these failures as a whole, before its first operation, so none is inside a `TxnRefused`.
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Failure {
+impl Failure {
+    /// A transaction gets these failures as a whole, before its first operation, so none is inside a `TxnRefused`.
+    pub fn of_released(refusal: Refusal) -> Failure {
         let Refusal::InvalidArgument { why } = &refusal else { return Failure::Plain(refusal) };
         match (why.as_str(), why.strip_prefix(WRONG_CELL)) {
             (_, Some(why)) => Failure::WrongCell { why: why.to_owned() },
@@ -196,12 +291,6 @@ impl From<Refusal> for Failure {
             (OVERTAKEN, _) => Failure::MirrorOvertaken,
             _ => Failure::Plain(refusal),
         }
-    }
-}
-
-impl From<&Refusal> for Failure {
-    fn from(refusal: &Refusal) -> Failure {
-        refusal.clone().into()
     }
 }
 

@@ -1,14 +1,17 @@
 //! Why a command or a read was refused, including the reasons for which [`Refusal`] has no variant.
 
-use crate::Refusal;
+use serde::{Deserialize, Serialize};
 
-/// Why a command or a read was refused. Unlike the released [`Refusal`], this type can get more variants.
-///
-/// The state stores a `Refusal`, and replicas exchange it. `Failure::from` recovers the reason from it, so no other code
-/// needs to look at its text.
-#[derive(Clone, Debug, PartialEq, Eq)]
+use crate::embargo::Notice;
+use crate::{Path, Refusal};
+
+/// Why a command or a read was refused. Unlike the released [`Refusal`], this type can get more variants. They go last,
+/// because the order is part of the [durable format](crate::response).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_enums, reason = "internal; a front end must handle each new variant")]
 pub enum Failure {
+    /// A refusal that means what its variant says.
+    Plain(Refusal),
     /// This cell does not own the path, or the caller's map is out of date (guarantee M-1).
     WrongCell {
         /// Who owns the path, and what to do.
@@ -18,6 +21,26 @@ pub enum Failure {
     TokenRevoked,
     /// The command was made for an earlier position of its mirror.
     MirrorOvertaken,
-    /// A refusal that means what its variant says.
-    Plain(Refusal),
+    /// The lock is withheld.
+    Withheld {
+        /// The node.
+        path: Path,
+        /// The number of waiting handles.
+        waiters: u64,
+        /// Why, and until when.
+        notice: Box<Notice>,
+    },
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Failure {
+        Failure::Plain(refusal)
+    }
+}
+
+impl Failure {
+    /// Changes it, if it is a plain refusal.
+    pub(crate) fn map_plain(self, change: impl FnOnce(Refusal) -> Refusal) -> Failure {
+        if let Failure::Plain(refusal) = self { Failure::Plain(change(refusal)) } else { self }
+    }
 }

@@ -3,29 +3,35 @@
 //! **Unstable.** This is not part of the public API. Anything here can change or disappear in any release, unless the
 //! crate root also exports it.
 
+pub use crate::apply::respond;
 pub use crate::batch::{
-    LogEntry, append_to_run, check_requests, decode_outcomes, decode_requests, decode_touching,
-    encode_outcomes, encode_tagged, max_batch_bytes, revokes,
+    LogEntry, append_to_run, check_requests, decode_outcomes, decode_requests, decode_responses,
+    decode_touching, encode_outcomes, encode_responses, encode_tagged, max_batch_bytes, revokes,
 };
+pub use crate::capacity::SetCapacity;
 pub use crate::cell_map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountState};
 pub use crate::command::{
     RecordLapses, RevokeSession, SetSpare, is_revoked, lapse_of, lapses, spares, standbys,
 };
 pub use crate::commitments::Commitments;
 pub use crate::conditions::{Conditions, SessionStep};
-pub use crate::disguise::{TOKEN_REVOKED, WRONG_CELL, writes_map};
+pub use crate::disguise::{TOKEN_REVOKED, WRONG_CELL, released, revealed, writes_map};
+pub use crate::embargo::{Cause, Embargo, HISTORY_DELAY_MS, Notice, RESTART_WAIT_MS};
 pub use crate::failure::Failure;
-pub use crate::ownership::FENCED;
-pub use crate::quota::{capacity_of_disk, capacity_of_memory, is_capacity_of_disk};
+pub use crate::mirror::contested_locks::{Follower, followers, may_know};
+pub use crate::mirror::holders::forgetting;
+pub use crate::ownership::{FENCED, check_mounted, check_owned};
 pub use crate::relocation::Movable;
 pub use crate::remedies::are_remedies;
-pub use crate::reply::{MirrorEnd, Renewal};
+pub use crate::reply::{MirrorEnd, Opened, Renewal, Reply};
+pub use crate::response::Response;
 pub use crate::secrets::batch_without_secrets;
 pub use crate::session::Lapse;
-pub use crate::state::{LiftFence, Standby};
+pub use crate::state::counts::has_moved;
+pub use crate::state::{LiftFence, Obstacle, Standby, notice_at, notices, obstacle};
 pub use crate::tagged::Tagged;
 pub use crate::timeline::{BeginTimeline, Timelines};
-pub use crate::version::LAPSE_VERSION;
+pub use crate::version::{EMBARGO_VERSION, LAPSE_VERSION};
 pub use crate::{caching, mirror, planted};
 
 /// A live move from etcd.

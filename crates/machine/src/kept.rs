@@ -1,7 +1,10 @@
 //! What the state keeps of an outcome, so that a retry gets it again (guarantee S-6), and how much memory
 //! that takes.
 
-use crate::{Answer, Invalid, Outcome, Path, Refusal};
+use crate::failure::Failure;
+use crate::reply::Reply;
+use crate::response::Response;
+use crate::{Answer, Invalid, Path, Refusal};
 
 /// Approximate size of an answer in memory, with its entry in the index.
 const ANSWER_BYTES: u64 = 128;
@@ -9,21 +12,30 @@ const ANSWER_BYTES: u64 = 128;
 const PART_BYTES: u64 = 32;
 
 /// The size of a kept outcome in memory. It depends on the outcome alone, not on the program that keeps it.
-pub(crate) fn bytes_of(outcome: &Outcome) -> u64 {
-    let more = match outcome {
-        Ok(Answer::Txn { answers, .. }) => PART_BYTES * answers.len() as u64,
-        Ok(_) => 0,
-        Err(refusal) => postcard::to_stdvec(refusal).map_or(0, |encoded| encoded.len() as u64),
+pub(crate) fn bytes_of(outcome: &Response) -> u64 {
+    let encoded = match outcome {
+        Ok(Reply::Plain(Answer::Txn { answers, .. })) => {
+            return ANSWER_BYTES + PART_BYTES * answers.len() as u64;
+        }
+        Ok(Reply::Withheld { notice, .. }) => postcard::to_stdvec(notice),
+        Ok(_) => return ANSWER_BYTES,
+        Err(Failure::Plain(refusal)) => postcard::to_stdvec(refusal),
+        Err(failure) => postcard::to_stdvec(failure),
     };
-    ANSWER_BYTES + more
+    ANSWER_BYTES + encoded.map_or(0, |encoded| encoded.len() as u64)
 }
 
 /// The outcome that a retry gets: the same, but with long names shortened to their beginning and end. Callers
 /// choose the names, and no quota limits what is kept.
-pub(crate) fn abridged(outcome: &Outcome) -> Outcome {
-    outcome.clone().map_err(|mut refusal| {
-        refusal.names().into_iter().for_each(|path| *path = path.abridged());
-        refusal
+pub(crate) fn abridged(outcome: &Response) -> Response {
+    outcome.clone().map_err(|mut failure| {
+        let names = match &mut failure {
+            Failure::Plain(refusal) => refusal.names(),
+            Failure::Withheld { path, .. } => vec![path],
+            Failure::WrongCell { .. } | Failure::TokenRevoked | Failure::MirrorOvertaken => Vec::new(),
+        };
+        names.into_iter().for_each(|path| *path = path.abridged());
+        failure
     })
 }
 

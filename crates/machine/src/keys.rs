@@ -5,8 +5,9 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use crate::kept::bytes_of;
+use crate::response::Response;
 use crate::shares::{SharedLimit, Shares};
-use crate::{Invalid, MAX_KEY_BYTES, Outcome, Principal, Refusal};
+use crate::{Invalid, MAX_KEY_BYTES, Principal, Refusal};
 
 /// How long the answer for a caller's key is kept, in milliseconds of the cell's time.
 pub const KEY_RETENTION_MS: u64 = 600_000;
@@ -38,7 +39,7 @@ const CLEARED_PER_COMMAND: usize = 16;
 #[derive(Clone, Debug)]
 pub(crate) struct KeptAnswer {
     pub(crate) expires_ms: u64,
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: Response,
     /// The principal whose share it counts for; anonymous under the rules of version 1.
     pub(crate) owner: Principal,
 }
@@ -98,7 +99,7 @@ impl Keys {
         owner: &Principal,
         now_ms: u64,
         version: u32,
-    ) -> Result<Option<Outcome>, Refusal> {
+    ) -> Result<Option<Response>, Refusal> {
         if key.is_empty() || key.len() > MAX_KEY_BYTES {
             return Err(Refusal::Invalid(Invalid::KeyLength(key.len() as u64)));
         }
@@ -120,7 +121,7 @@ impl Keys {
     }
 
     /// Keeps the answer to a command that was admitted.
-    pub(crate) fn keep_answer(&mut self, key: Vec<u8>, owner: Principal, now_ms: u64, outcome: Outcome) {
+    pub(crate) fn keep_answer(&mut self, key: Vec<u8>, owner: Principal, now_ms: u64, outcome: Response) {
         let expires_ms = now_ms.saturating_add(self.retention_ms);
         self.insert(Arc::from(key), KeptAnswer { expires_ms, outcome, owner });
     }
@@ -257,7 +258,7 @@ mod tests {
         let answer = cell.run(increment("/n", 1));
         for number in 0..MAX_KEYS {
             let (key, nobody) = (format!("key {number}").into(), Principal::anonymous());
-            cell.state.keys.keep_answer(key, nobody, cell.moment.time_ms, answer.clone());
+            cell.state.keys.keep_answer(key, nobody, cell.moment.time_ms, plain(answer.clone()));
         }
         let late = cell.apply(key("late"), increment("/n", 1));
         assert!(matches!(late, Err(Refusal::TooManyKeys { .. })));
@@ -274,7 +275,7 @@ mod tests {
         let answer = cell.run(open_session(12_000));
         for number in 0..MAX_SESSION_NONCES {
             let (key, nobody) = (format!("key {number}").into(), Principal::anonymous());
-            cell.state.nonces.keep_answer(key, nobody, cell.moment.time_ms, answer.clone());
+            cell.state.nonces.keep_answer(key, nobody, cell.moment.time_ms, plain(answer.clone()));
         }
         let refusal = Refusal::TooManyKeys {
             kept: MAX_SESSION_NONCES as u64,
@@ -307,7 +308,7 @@ mod tests {
     fn each_caller_has_a_share() {
         let mut keys = Keys::of_callers();
         let [nobody, ann, bob] = ["", "ann", "bob"].map(|name| Principal::named(name).unwrap_or_default());
-        let answer: Outcome = Ok(crate::Answer::Done);
+        let answer: Response = Ok(crate::reply::Reply::DONE);
         // As if nobody in particular had filled it.
         keys.owners.add(&nobody, MAX_KEYS_BYTES);
         assert!(matches!(keys.admit(b"key", &nobody, 0, 2), Err(Refusal::TooManyKeys { .. })));

@@ -60,18 +60,19 @@ impl State {
         }
         self.nonces = Keys::of_openings();
         self.timelines = Timelines::default();
+        self.derive_embargoes();
         self.spares.clear();
         self.close_mounts();
         self.pause_mirrors();
         self.doubt_etcd_link();
         // The ends of the sessions have counted, too.
-        let count = count.max(self.highest_count() + 2);
+        let count = count.max(self.next_free_count());
         // Older rules allow an import only at the first revision.
         let moves = self.version >= HISTORY_VERSION || self.keyspace.store.revision > 1;
         let continued = self.keyspace.begin_new_cell(moves.then_some(count as i64), random, self.time_ms);
         continued.map_err(|error| Refusal::invalid(error.to_string()))?;
         self.count_keyspace();
-        self.tree.instances = count;
+        self.renumber(&Path::root(), count);
         self.sessions.opened = count;
         self.handles.opened = count;
         self.locks.tickets = count;

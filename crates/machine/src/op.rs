@@ -1,7 +1,7 @@
 //! What a request asks for, however it is encoded.
 
-use crate::command::SetSpare;
-use crate::command::{RecordLapses, RevokeSession};
+use crate::capacity::SetCapacity;
+use crate::command::{RecordLapses, RevokeSession, SetSpare};
 use crate::map_change::WriteMap;
 use crate::mirror::{MirrorCommand, NoteProgress};
 use crate::state::{LiftFence, Move};
@@ -20,8 +20,7 @@ pub(crate) enum Op<C = Command> {
     Mirror(Box<MirrorCommand>),
     /// A command for a mirror that cannot be decoded. Its entry is valid, so it must be refused like any other.
     MalformedMirror,
-    /// Sets or removes the [capacity](crate::State::capacity).
-    SetCapacity(Option<u64>),
+    SetCapacity(SetCapacity),
     /// Raises the version, and gives the cell's history this id unless it has one.
     NameHistory {
         raise: RaiseVersion,

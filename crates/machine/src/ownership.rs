@@ -26,6 +26,54 @@ enum Use {
     Delete,
 }
 
+/// Refuses a path that another cell's mount has led here, unless this cell knows of a mount there. A cell that has
+/// lost its record would take the path for one of its own.
+pub fn check_mounted(state: &State, path: &Path) -> Result<(), Failure> {
+    match state.cell_map.mount_at(path) {
+        Some(_) => Ok(()),
+        None => Err(wrong_cell(format!(
+            "the cell that should store {} has no such mount; if it was restored, repeat `bramah mount add`",
+            path.abridged()
+        ))),
+    }
+}
+
+/// Refuses a read or a watch unless this cell has all that it covers.
+pub fn check_owned(state: &State, path: &Path, extent: Extent) -> Result<(), Failure> {
+    let map = &state.cell_map;
+    if matches!(extent, Extent::Part(Some(digest)) if digest != map.digest(path)) {
+        return Err(wrong_cell(format!("the mounts at {} have changed", path.abridged())));
+    }
+    let Some(mount) = map.mount_at(path) else {
+        let below = map.live_mounts().find(|mount| extent == Extent::Subtree && mount.path.is_below(path));
+        return below.map_or(Ok(()), |mount| Err(spread(mount)));
+    };
+    let is_top = mount.path == *path && mount.state != MountState::Removed;
+    match (extent, mount.owner(path)) {
+        (Extent::Part(_), _) if is_top => Ok(()),
+        // An operator examines what a restore has brought back.
+        (Extent::Part(None), None) => Ok(()),
+        (_, None) => Err(wrong_cell(format!(
+            "the mount {} is being added or removed, or its cell was restored; if this lasts, {}repeat \
+             `bramah mount add` or `remove` in the cell {}",
+            mount.path.abridged(),
+            // Sessions store refusals, so all replicas must word them alike.
+            if state.version >= LAPSE_VERSION {
+                "run `bramah cell resume` in the restored cell, or "
+            } else {
+                ""
+            },
+            mount.home
+        ))),
+        (Extent::Children | Extent::Subtree, _) if is_top && mount.cells.len() > 1 => Err(spread(mount)),
+        (_, Some(owner)) if owner == map.name => Ok(()),
+        (_, Some(owner)) => Err(wrong_cell(format!(
+            "{} belongs to the cell {owner}; connect to that cell, or use a client that follows mounts",
+            path.abridged()
+        ))),
+    }
+}
+
 #[doc(hidden)]
 impl State {
     /// Whether a mount contains this path, or is below it.
@@ -33,53 +81,14 @@ impl State {
         self.cell_map.mounts.iter().any(|mount| mount.overlaps(path))
     }
 
-    /// Refuses a path that another cell's mount has led here, unless this cell knows of a mount there. A cell that has
-    /// lost its record would take the path for one of its own.
+    /// The released form of [`check_mounted`].
     pub fn check_mounted(&self, path: &Path) -> Result<(), Refusal> {
-        match self.cell_map.mount_at(path) {
-            Some(_) => Ok(()),
-            None => Err(wrong_cell(format!(
-                "the cell that should store {} has no such mount; if it was restored, repeat `bramah mount add`",
-                path.abridged()
-            ))),
-        }
+        Ok(check_mounted(self, path)?)
     }
 
-    /// Refuses a read or a watch unless this cell has all that it covers.
+    /// The released form of [`check_owned`].
     pub fn check_owned(&self, path: &Path, extent: Extent) -> Result<(), Refusal> {
-        let map = &self.cell_map;
-        if matches!(extent, Extent::Part(Some(digest)) if digest != map.digest(path)) {
-            return Err(wrong_cell(format!("the mounts at {} have changed", path.abridged())));
-        }
-        let Some(mount) = map.mount_at(path) else {
-            let below =
-                map.live_mounts().find(|mount| extent == Extent::Subtree && mount.path.is_below(path));
-            return below.map_or(Ok(()), |mount| Err(spread(mount)));
-        };
-        let is_top = mount.path == *path && mount.state != MountState::Removed;
-        match (extent, mount.owner(path)) {
-            (Extent::Part(_), _) if is_top => Ok(()),
-            // An operator examines what a restore has brought back.
-            (Extent::Part(None), None) => Ok(()),
-            (_, None) => Err(wrong_cell(format!(
-                "the mount {} is being added or removed, or its cell was restored; if this lasts, {}repeat \
-                 `bramah mount add` or `remove` in the cell {}",
-                mount.path.abridged(),
-                // Sessions store refusals, so all replicas must word them alike.
-                if self.version >= LAPSE_VERSION {
-                    "run `bramah cell resume` in the restored cell, or "
-                } else {
-                    ""
-                },
-                mount.home
-            ))),
-            (Extent::Children | Extent::Subtree, _) if is_top && mount.cells.len() > 1 => Err(spread(mount)),
-            (_, Some(owner)) if owner == map.name => Ok(()),
-            (_, Some(owner)) => Err(wrong_cell(format!(
-                "{} belongs to the cell {owner}; connect to that cell, or use a client that follows mounts",
-                path.abridged()
-            ))),
-        }
+        Ok(check_owned(self, path, extent)?)
     }
 
     /// Whether the cell may change all of its tree.
@@ -88,7 +97,7 @@ impl State {
     }
 
     /// Refuses a command that uses a path which is not this cell's. All paths of a transaction count.
-    pub(crate) fn check_ownership(&self, op: &Op, session: Option<SessionId>) -> Result<(), Refusal> {
+    pub(crate) fn check_ownership(&self, op: &Op, session: Option<SessionId>) -> Result<(), Failure> {
         match op {
             Op::Plain(_) if self.owns_everything() => Ok(()),
             Op::Plain(command) => self.check_paths(command, session),
@@ -107,7 +116,7 @@ impl State {
         }
     }
 
-    fn check_paths(&self, command: &Command, session: Option<SessionId>) -> Result<(), Refusal> {
+    fn check_paths(&self, command: &Command, session: Option<SessionId>) -> Result<(), Failure> {
         let through = |id, usage| match session.and_then(|session| self.usable_handle(session, id).ok()) {
             Some((handle, _)) => self.check_use(&handle.path, usage),
             None => Ok(()),
@@ -150,7 +159,7 @@ impl State {
         }
     }
 
-    fn check_txn_ownership(&self, txn: &Txn) -> Result<(), Refusal> {
+    fn check_txn_ownership(&self, txn: &Txn) -> Result<(), Failure> {
         let map = &self.cell_map;
         let owner = |path| map.mount_at(path).map_or(Some(&*map.name), |mount| mount.owner(path));
         let mut owners = uses(txn).filter_map(|(path, _)| Some((path, owner(path)?)));
@@ -173,7 +182,7 @@ impl State {
             && !self.cell_map.live_mounts().any(|mount| mount.contains(path))
     }
 
-    fn check_use(&self, path: &Path, usage: Use) -> Result<(), Refusal> {
+    fn check_use(&self, path: &Path, usage: Use) -> Result<(), Failure> {
         match usage {
             Use::Read => {}
             // A quota may limit a mirror as a whole.
@@ -191,7 +200,7 @@ impl State {
         let is_hit =
             |mount: &&Mount| mount.path == *path || (usage == Use::Delete && mount.path.is_below(path));
         let mount = (usage != Use::Change).then(|| self.cell_map.live_mounts().find(is_hit)).flatten();
-        let Some(mount) = mount else { return self.check_owned(path, Extent::Node) };
+        let Some(mount) = mount else { return check_owned(self, path, Extent::Node) };
         let (top, is_spread) = (mount.path.abridged(), mount.cells.len() > 1);
         let is_closed = mount.state == MountState::Closed;
         let is_filled = || self.node(path).is_some_and(|node| node.kind != Kind::Directory { children: 0 });
@@ -199,20 +208,20 @@ impl State {
             // Only a restore leaves data in a closed mount, which cannot be removed until that is gone.
             Use::Delete if is_closed && mount.path == *path && is_filled() => Ok(()),
             Use::Delete => {
-                Err(Refusal::invalid(format!("{top} is a mount; remove the mount before you delete it")))
+                Err(Refusal::invalid(format!("{top} is a mount; remove the mount before you delete it")).into())
             }
             // Anybody could write the files in `/acl`, and the clients of the keyspace would be locked out.
             Use::SetAcl if is_closed && !self.uses_acls() => Err(Refusal::invalid(format!(
                 "{top} has ACLs, but this cell has none; run `bramah acl init` here first"
-            ))),
+            )).into()),
             // This is how each cell's directory is prepared.
             Use::CreateDirectory | Use::SetAcl if is_closed => Ok(()),
             // New children in the other cells would still inherit the old names.
             Use::SetAcl if is_spread => Err(Refusal::invalid(format!(
                 "{top} is spread over several cells, so its ACL names are fixed; change their files in each cell's /acl"
-            ))),
+            )).into()),
             Use::SetQuota if is_spread => Ok(()),
-            _ => self.check_owned(path, Extent::Node),
+            _ => check_owned(self, path, Extent::Node),
         }
     }
 }
@@ -236,11 +245,11 @@ fn uses(txn: &Txn) -> impl Iterator<Item = (&Path, Use)> {
     }))
 }
 
-fn wrong_cell(why: String) -> Refusal {
-    Failure::WrongCell { why }.into()
+fn wrong_cell(why: String) -> Failure {
+    Failure::WrongCell { why }
 }
 
-fn spread(Mount { path, cells, .. }: &Mount) -> Refusal {
+fn spread(Mount { path, cells, .. }: &Mount) -> Failure {
     let (path, cells) = (path.abridged(), cells.join(", "));
     wrong_cell(format!(
         "the children of {path} are stored in {cells}; use a client that follows mounts, or ask each cell for \

@@ -147,7 +147,7 @@ pub enum Bug {
     RestoreResumesMirrors,
     /// A restored cell accepts changes before it has asked the other cells.
     RestoreUnfenced,
-    /// A cell grants locks although another has shown that it was rolled back.
+    /// No longer planted.
     RollbackGrantsLocks,
     /// A replica opens sessions for the clients of another cell.
     CellNameIgnored,
@@ -157,10 +157,14 @@ pub enum Bug {
     RollbackUnnoticed,
     /// A cell takes over from etcd without closing the fence.
     SwitchUnfenced,
-    /// A cell grants a lock with a longer lease than the fence of etcd has recorded.
+    /// No longer planted.
     LockUnrecorded,
     /// A cell that restarts serves its keys although an operator has put etcd in charge.
     AbandonedCellServes,
+    /// A restarted cell waits for a mirror that is gone for as long as after a restore.
+    RestartWaitsLong,
+    /// The nodes of a mirror that is taken over keep their instances.
+    TakeOverKeepsInstances,
 }
 
 /// All bugs with their names on the command line.
@@ -235,12 +239,12 @@ pub const ALL: [(Bug, &str); 77] = [
     (Bug::PromotionGrantsLocks, "promotion-grants-locks"),
     (Bug::RestoreResumesMirrors, "restore-resumes-mirrors"),
     (Bug::RestoreUnfenced, "restore-unfenced"),
-    (Bug::RollbackGrantsLocks, "rollback-grants-locks"),
+    (Bug::RestartWaitsLong, "restart-waits-long"),
     (Bug::CellNameIgnored, "cell-name-ignored"),
     (Bug::HistoryNotReported, "history-not-reported"),
     (Bug::RollbackUnnoticed, "rollback-unnoticed"),
     (Bug::SwitchUnfenced, "switch-unfenced"),
-    (Bug::LockUnrecorded, "lock-unrecorded"),
+    (Bug::TakeOverKeepsInstances, "take-over-keeps-instances"),
     (Bug::AbandonedCellServes, "abandoned-cell-serves"),
 ];
 

@@ -20,21 +20,6 @@ const REVOKED_TOKENS: &str = "/revoked-tokens";
 const MEMORY: &str = "/ls/memory";
 const DISK: &str = "/ls/disk";
 
-/// A capacity that a disk sets. Its lowest bit says so, wherever the number is passed on.
-pub fn capacity_of_disk(bytes: u64) -> u64 {
-    bytes | 1
-}
-
-/// A capacity that memory sets.
-pub fn capacity_of_memory(bytes: u64) -> u64 {
-    bytes & !1
-}
-
-/// Whether a disk sets this capacity.
-pub fn is_capacity_of_disk(capacity: u64) -> bool {
-    capacity & 1 == 1
-}
-
 /// What a write is for, which decides how far it may exceed the capacity from cell version 6 on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Claim {
@@ -126,6 +111,8 @@ pub(crate) struct Quotas {
     pub(crate) bookkeeping: u64,
     /// Maximum of [`Quotas::memory_bytes`].
     pub(crate) capacity: Option<u64>,
+    /// Whether a disk sets that, and not memory.
+    pub(crate) is_limited_by_disk: bool,
 }
 
 impl Quotas {
@@ -210,8 +197,7 @@ impl Quotas {
         let would_be = self.memory_bytes() + self.bookkeeping + growth;
         let is_exceeded = |capacity: &u64| would_be > claim.unwrap_or(Claim::Data).limit(*capacity);
         if let Some(allowed) = self.capacity.filter(|capacity| growth > 0 && is_exceeded(capacity)) {
-            let resource =
-                claim.map(|_| Path::internal(if is_capacity_of_disk(allowed) { DISK } else { MEMORY }));
+            let resource = claim.map(|_| Path::internal(if self.is_limited_by_disk { DISK } else { MEMORY }));
             return refuse(&resource.unwrap_or_else(Path::root), QuotaKind::Bytes, would_be, allowed);
         }
         if self.table.is_empty() {
@@ -367,7 +353,7 @@ mod tests {
         file.contents.clear();
         cell.by(session, crate::testing::open_node("/leader", Some(file))).unwrap();
         cell.run(set("/plain", "")).unwrap();
-        cell.state.set_capacity(Some(capacity_of_memory(cell.state.memory_bytes())));
+        cell.state.set_capacity(Some(cell.state.memory_bytes()));
         cell.refused(set("/plain", "name"));
         cell.run(set("/leader", "name")).unwrap();
     }
@@ -378,7 +364,7 @@ mod tests {
         cell.run(crate::testing::create_directories("/services/web")).unwrap();
         cell.run(set("/services/web/a", "passing")).unwrap();
         cell.run(set("/data", "x".repeat(100_000).leak())).unwrap();
-        cell.state.set_capacity(Some(capacity_of_memory(cell.state.memory_bytes())));
+        cell.state.set_capacity(Some(cell.state.memory_bytes()));
         cell.refused(set("/plain", ""));
         cell.run(set("/services/web/a", "critical")).unwrap();
         cell.run(set("/services/web/.drained.a", "")).unwrap();
@@ -401,8 +387,8 @@ mod tests {
         };
         cell.run(create("/data", 100_000)).unwrap();
         let full = cell.state.memory_bytes();
-        for (capacity, resource) in [(capacity_of_disk(full), "disk"), (capacity_of_memory(full), "memory")] {
-            cell.state.set_capacity(Some(capacity));
+        for (is_of_disk, resource) in [(true, "disk"), (false, "memory")] {
+            crate::capacity::SetCapacity { bytes: Some(full), is_of_disk }.apply(&mut cell.state);
             let refusal = cell.refused(set("/more", "")).to_string();
             assert!(refusal.contains(&format!("the {resource} of its smallest voter")), "{refusal}");
         }

@@ -9,8 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::acl::Principal;
 use crate::kept::bytes_of;
 use crate::planted::{self, Bug};
+use crate::reply::Reply;
+use crate::response::Response;
 use crate::shares::{DynamicLimit, SharedLimit, Shares};
-use crate::{Answer, Invalid, Outcome, Refusal, SessionId};
+use crate::{Answer, Invalid, Refusal, SessionId};
 
 /// Length of the secret of a session in bytes.
 pub const SECRET_BYTES: usize = 16;
@@ -173,7 +175,7 @@ pub enum Lapse {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sessions {
     pub(crate) sessions: OrdMap<SessionId, Session>,
-    pub(crate) answers: OrdMap<(SessionId, u64), Outcome>,
+    pub(crate) answers: OrdMap<(SessionId, u64), Response>,
     /// The number of answers, with one for each operation of a transaction.
     pub(crate) parts: usize,
     /// The size of these answers in bytes.
@@ -235,7 +237,7 @@ impl Sessions {
         number: u64,
         confirmed: u64,
         version: u32,
-    ) -> Result<Option<Outcome>, Refusal> {
+    ) -> Result<Option<Response>, Refusal> {
         if number == 0 {
             self.session_mut(id)?;
             return Err(Refusal::Invalid(Invalid::NumberZero));
@@ -259,7 +261,7 @@ impl Sessions {
         Ok(())
     }
 
-    fn look_up(&self, id: SessionId, number: u64, version: u32) -> Result<Option<Outcome>, Refusal> {
+    fn look_up(&self, id: SessionId, number: u64, version: u32) -> Result<Option<Response>, Refusal> {
         let session = self.sessions.get(&id).ok_or(Refusal::SessionExpired { session: id })?;
         let confirmed = session.confirmed;
         if number <= confirmed {
@@ -282,7 +284,7 @@ impl Sessions {
     }
 
     /// Keeps the answer to a command that was admitted, unless the command ended the session.
-    pub(crate) fn keep_answer(&mut self, id: SessionId, number: u64, outcome: Outcome) {
+    pub(crate) fn keep_answer(&mut self, id: SessionId, number: u64, outcome: Response) {
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
         };
@@ -335,9 +337,9 @@ impl Sessions {
 }
 
 /// How much a kept answer counts.
-pub(crate) fn parts(outcome: &Outcome) -> usize {
+pub(crate) fn parts(outcome: &Response) -> usize {
     match outcome {
-        Ok(Answer::Txn { answers, .. }) => answers.len().max(1),
+        Ok(Reply::Plain(Answer::Txn { answers, .. })) => answers.len().max(1),
         _ => 1,
     }
 }
@@ -494,7 +496,7 @@ mod tests {
         let mut sessions = Sessions::default();
         let id = sessions.open(Session { lease_ms: 12_000, ..Session::default() }, 1).unwrap();
         let other = SessionId(id.0 + 1);
-        let answer: Outcome = Err(Refusal::NotFound { path: Path::root() });
+        let answer: Response = Err(Refusal::NotFound { path: Path::root() }.into());
         sessions.answers =
             (0..MAX_KEPT_ANSWERS as u64).map(|number| ((other, number), answer.clone())).collect();
         sessions.parts = MAX_KEPT_ANSWERS;
@@ -578,7 +580,7 @@ mod tests {
     }
 
     /// As many answers as are let in for a session that confirms nothing.
-    fn fill(sessions: &mut Sessions, id: SessionId, answer: &Outcome) -> u64 {
+    fn fill(sessions: &mut Sessions, id: SessionId, answer: &Response) -> u64 {
         let admitted = (1..).take_while(|number| {
             let admitted = sessions.admit(id, *number, 0, 2).is_ok();
             if admitted {
@@ -594,7 +596,8 @@ mod tests {
     fn bounds_the_bytes_kept_for_a_session() {
         let mut sessions = Sessions::default();
         let id = sessions.open(Session::default(), 2).unwrap();
-        let longest = Ok(Answer::Txn { held: true, answers: vec![Answer::Done; crate::MAX_TXN_PARTS] });
+        let longest =
+            plain(Ok(Answer::Txn { held: true, answers: vec![Answer::Done; crate::MAX_TXN_PARTS] }));
         let kept = fill(&mut sessions, id, &longest);
         assert!((3_700..u64::from(MAX_KEPT_PER_SESSION)).contains(&kept), "{kept}");
         let refusal = Refusal::TooManyUnconfirmed { session: id, number: kept + 1, confirmed: 0 };
@@ -608,7 +611,7 @@ mod tests {
         let mut sessions = Sessions::default();
         let id = sessions.open(Session::default(), 2).unwrap();
         sessions.bytes = MAX_KEPT_BYTES;
-        assert_eq!(fill(&mut sessions, id, &Ok(Answer::Done)), 32);
+        assert_eq!(fill(&mut sessions, id, &Ok(Reply::DONE)), 32);
     }
 
     /// Guarantee S-1: who opens as many sessions as there can be keeps nobody else out.

@@ -3,8 +3,9 @@
 pub(crate) mod bookkeeping;
 pub(crate) mod counts;
 mod standby;
-mod lease_waits;
 mod restarts;
+mod embargoes;
+mod version_6;
 mod handles;
 mod moving;
 mod keyspace;
@@ -16,13 +17,16 @@ mod fence;
 use std::ops::Bound;
 use std::sync::Arc;
 
+pub use self::embargoes::{notice_at, notices};
 pub use self::fence::LiftFence;
+pub use self::keyspace::{Obstacle, obstacle};
 pub use self::moving::{Move, MoveStep};
 pub use self::standby::Standby;
+pub use self::version_6::NoteProgress;
 use crate::acl::Principal;
 use crate::cell_map::CellMap;
-use crate::claims::Claims;
 use crate::declarations::Declarations;
+use crate::embargo::Embargoes;
 use crate::handle::Handles;
 use crate::keys::Keys;
 use crate::keyspace::{COMPARES_PER_ENTRY, Keyspace};
@@ -77,11 +81,12 @@ pub struct State {
     /// Derived from its file in the tree.
     pub(crate) etcd_link: Option<Arc<crate::keyspace::link::Link>>,
     /// Derived from its file in the tree.
-    pub(crate) forgotten_leases: Arc<crate::forgotten_leases::ForgottenLeases>,
+    pub(crate) forgotten_leases: Arc<version_6::ForgottenLeases>,
     /// Derived from their files in the tree.
     pub(crate) mirrors: Mirrors,
-    /// Derived from the records of holders in the tree.
-    pub(crate) claims: Arc<Claims>,
+    pub(crate) embargoes: Embargoes,
+    /// The subtrees that a switch or a fail-over has brought here under the same path, the latest last.
+    pub(crate) moved: Arc<Vec<Path>>,
     /// How many more nodes and handles the commands of this entry may go through. It is not replicated, because it
     /// begins again with each entry.
     pub(crate) work_left: usize,
@@ -119,7 +124,8 @@ impl State {
             has_fence: false,
             etcd_link: None,
             forgotten_leases: Arc::default(),
-            claims: Arc::default(),
+            embargoes: Embargoes::default(),
+            moved: Arc::default(),
             mirrors: Mirrors::default(),
             work_left: WORK_PER_ENTRY,
             compares_left: COMPARES_PER_ENTRY,
@@ -298,7 +304,7 @@ impl State {
     /// Computes the fields that are derived from internal files, for a state that was read from a snapshot.
     pub(crate) fn load_internal_files(&mut self) -> Result<(), String> {
         self.load_fence();
-        self.load_claims();
+        self.derive_embargoes();
         self.load_forgotten_leases()?;
         self.load_etcd_link()?;
         self.load_cell_map()?;

@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::Identity;
+use crate::capacity::SetCapacity;
 use crate::command::{RecordLapses, RevokeSession, SetSpare};
 use crate::mirror::NoteProgress;
 use crate::op::Op;
@@ -58,6 +59,10 @@ impl Tagged for Move {
     const TAG: u32 = 7;
 }
 
+impl Tagged for SetCapacity {
+    const TAG: u32 = 8;
+}
+
 type Decoder = fn(&[u8]) -> Result<Op, String>;
 
 /// The commands that this binary knows. Each row is `(T::TAG, |bytes| arguments(bytes).map(Op::…))`.
@@ -69,8 +74,11 @@ const COMMANDS: &[(u32, Decoder)] = &[
     (LiftFence::TAG, |bytes| arguments(bytes).map(Op::LiftFence)),
     (NoteProgress::TAG, |bytes| arguments(bytes).map(|note| Op::NoteProgress(Box::new(note)))),
     (Move::TAG, |bytes| arguments(bytes).map(|step| Op::Move(Box::new(step)))),
+    (SetCapacity::TAG, |bytes| arguments(bytes).map(Op::SetCapacity)),
     #[cfg(test)]
-    (tests::Probe::TAG, |bytes| arguments(bytes).map(|tests::Probe(bytes)| Op::SetCapacity(bytes))),
+    (tests::Probe::TAG, |bytes| {
+        arguments(bytes).map(|tests::Probe(it)| Op::SetCapacity(SetCapacity::decode(it)))
+    }),
 ];
 
 fn decoder(tag: u32) -> Result<Decoder, String> {

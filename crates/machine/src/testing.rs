@@ -210,3 +210,7 @@ pub(crate) fn written(generation: u64, revision: u64, created: bool) -> Outcome 
 pub(crate) fn counted(value: i64, revision: u64) -> Outcome {
     Ok(Answer::Counter { value, revision })
 }
+
+pub(crate) fn plain(outcome: Outcome) -> crate::response::Response {
+    Ok(crate::reply::Reply::Plain(outcome?))
+}

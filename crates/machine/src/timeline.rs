@@ -9,13 +9,16 @@ use serde::{Deserialize, Serialize};
 /// How many timelines the state remembers. A client that last saw an earlier one gets a gap.
 pub(crate) const MAX_TIMELINES: usize = 256;
 
+/// For how long a restart is recent. A new leader starts a lease again, once (guarantee S-10).
+pub(crate) const RECENT_MS: u64 = 2 * crate::MAX_LEASE_MS as u64;
+
 /// Begins a timeline, unless the state has it already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
 pub struct BeginTimeline {
     /// A random number that is not 0.
     pub id: u64,
-    /// The leader knows of no change since its process started, so all replicas may have been down.
+    /// All replicas may have been down, because the leader knows of none that has run since the last change.
     pub after_restart: bool,
 }
 
@@ -25,13 +28,18 @@ pub(crate) struct Restart {
     pub(crate) revision: u64,
     pub(crate) newest_session: u64,
     /// By then, each of those sessions has resumed its watches or has expired.
-    /// Nor does anybody trust a lock from before it.
     pub(crate) until_ms: u64,
-    /// Another cell has shown that it was one.
+    /// Under cell version 6, another cell has shown that it was one.
     pub(crate) is_rollback: bool,
 }
 
-/// How far a cell has come. Another cell keeps this for it, where a rollback does not reach (guarantee M-5).
+impl Restart {
+    pub(crate) fn began_ms(self) -> u64 {
+        self.until_ms.saturating_sub(RECENT_MS)
+    }
+}
+
+/// How far a cell has come. Under cell version 6, other cells kept this for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
 pub struct Progress {

@@ -8,7 +8,7 @@
 /// The oldest version of the rules that this binary supports, with which every cell begins.
 pub const OLDEST_VERSION: u32 = 1;
 /// The newest version of the rules that this binary supports.
-pub const NEWEST_VERSION: u32 = 6;
+pub const NEWEST_VERSION: u32 = 7;
 /// From this version on, sessions can cache.
 pub(crate) const CACHING_VERSION: u32 = 4;
 /// From this version on, a cell knows its [`History`](crate::History), and log entries record the wall-clock
@@ -17,3 +17,5 @@ pub const HISTORY_VERSION: u32 = 5;
 /// From this version on, sessions can be revoked, leaders record lapses, lock generations survive a deletion, locks wait
 /// for their former holders, the cell knows its timelines, and a session can cache any number of subtrees.
 pub const LAPSE_VERSION: u32 = 6;
+/// From this version on, one table holds the embargoes, and replies, failures and new state are stored as what they are.
+pub const EMBARGO_VERSION: u32 = 7;

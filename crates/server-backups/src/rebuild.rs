@@ -72,22 +72,10 @@ impl StoredHistory {
     /// # Errors
     /// As [`StoredHistory::rebuild`].
     pub async fn rebuild_for_restore(&self, until: Until) -> io::Result<Rebuilt> {
-        // These come first, so that only one state is in memory at a time.
+        // This comes first, so that only one state is in memory at a time.
         let later = if until == Until::End { None } else { self.last_commitments().await };
-        let began = |history: &StoredHistory| history.backups[0].time_ms;
-        let others = self
-            .target
-            .histories()
-            .await?
-            .into_iter()
-            .filter(|it| it.cell() == self.cell() && it.id() != self.id() && began(it) >= began(self));
-        let of_successor = match others.max_by_key(began) {
-            Some(successor) => successor.last_commitments().await,
-            None => None,
-        };
         let mut rebuilt = self.rebuild(until).await?;
         later.iter().for_each(|later| rebuilt.backup.keep_commitments(later));
-        of_successor.iter().for_each(|other| rebuilt.backup.keep_leases_of(other));
         Ok(rebuilt)
     }
 

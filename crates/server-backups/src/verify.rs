@@ -24,6 +24,25 @@ pub struct Verified {
 impl StoredHistory {
     /// Verifies everything that is needed to restore any point in time since `since_ms`. Continues after a problem.
     pub async fn verify(&self, since_ms: u64) -> Verified {
+        let verified = self.verify_as_listed(since_ms).await;
+        if verified.problems.is_empty() {
+            return verified;
+        }
+        // The cell may have removed its oldest backups meanwhile, with their part of the archive.
+        let is_pruned = |now: &StoredHistory| {
+            now.backups[0].shares_history_with(&self.backups[0])
+                && now.backups[0].time_ms > self.backups[0].time_ms
+        };
+        match self.target.histories().await.ok().and_then(|all| all.into_iter().find(is_pruned)) {
+            Some(now) => {
+                drop(verified);
+                now.verify_as_listed(since_ms).await
+            }
+            None => verified,
+        }
+    }
+
+    async fn verify_as_listed(&self, since_ms: u64) -> Verified {
         let mut verified = Verified::default();
         for stored in self.backups_since(since_ms) {
             let mut expected = None;

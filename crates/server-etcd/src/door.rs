@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use bramah_etcd::{Code, Method, Status};
 use bramah_machine::State;
-use bramah_machine::internal::FENCED;
 use bramah_machine::keyspace::{Error, Token};
-use bramah_machine::mirror::Scope;
 use bramah_server_front::connection::{Connection, Entrance};
 use bramah_server_front::identity::authenticator::{STRANGER, etcd_token};
 use http::HeaderMap;
@@ -21,18 +19,6 @@ const LEADER_LIMIT: Duration = Duration::from_secs(1);
 const DENIED_BY_ACL: Status = Status::of(
     Code::PermissionDenied,
     "etcdserver: permission denied: this cell uses ACLs, and /acl/etcd does not list the caller",
-);
-const DENIED_BY_MIRROR_OR_ACL: Status = Status::of(
-    Code::PermissionDenied,
-    "etcdserver: permission denied: the key is in a read-only mirror, or /acl/etcd does not list the caller",
-);
-const LOCKS_DELAYED: Status = Status::of(
-    Code::Unavailable,
-    "etcdserver: this cell was restored or rolled back, and grants no locks until its lock-delay is over",
-);
-const LOCKS_CONTESTED: Status = Status::of(
-    Code::Unavailable,
-    "etcdserver: another cell may grant the locks and leases of this key; see `bramah status`",
 );
 
 impl Etcd {
@@ -76,23 +62,12 @@ impl Etcd {
 
     /// Names the cause of a refusal that etcd does not have.
     pub(crate) fn explained(&self, status: Status) -> Status {
-        let is_denied = status == Error::PermissionDenied.into();
-        if !is_denied && status != Error::TooManyRequests.into() {
-            return status;
+        let is_closed = |state: &State| !state.keyspace().auth().is_enabled() && !state.keyspace_is_open();
+        if status == Error::PermissionDenied.into() && self.front.cell.read(is_closed) {
+            DENIED_BY_ACL
+        } else {
+            status
         }
-        let cause = |state: &State| match is_denied {
-            true if state.keyspace().auth().is_enabled() || state.keyspace_is_open() => None,
-            true if state.mirrors().any(|it| matches!(it.target, Scope::Keys(_))) => {
-                Some(DENIED_BY_MIRROR_OR_ACL)
-            }
-            true => Some(DENIED_BY_ACL),
-            false if state.is_fenced() => {
-                Some(Status::new(Code::Unavailable, format_args!("etcdserver: {FENCED}")))
-            }
-            false if state.delays_all_locks() || state.rollback_delay().is_some() => Some(LOCKS_DELAYED),
-            false => state.has_contested_locks().then_some(LOCKS_CONTESTED),
-        };
-        self.front.cell.read(cause).unwrap_or(status)
     }
 }
 

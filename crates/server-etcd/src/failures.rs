@@ -4,6 +4,7 @@
 
 use bramah_cell::{ChangeError, Outage, ProposeError};
 use bramah_etcd::{Code, Status};
+use bramah_machine::internal::{FENCED, Obstacle};
 use bramah_machine::keyspace::Error;
 use bramah_server_front::calls::outage_failure;
 use bramah_server_front::metrics::RequestOutcome;
@@ -62,14 +63,13 @@ pub(crate) fn outcome(status: &Status) -> RequestOutcome {
     }
 }
 
-/// The refusal of a lock that waits for a forgotten lease.
-pub(crate) fn lease_wait(left_ms: u64) -> Status {
-    let why = "may have a holder from before a restore, a rollback or a promotion";
-    Status::new(
-        Code::Unavailable,
-        format_args!(
-            "etcdserver: this lock {why}, so it waits {} s more for the lock-delay and for leases; see docs/lost-majority.md",
-            left_ms.div_ceil(1_000)
-        ),
-    )
+/// Clients repeat a call after this code, so that they go on when the wait is over or their address leads to the other cell.
+/// Patroni would take *permission denied* for a demand to sign in.
+pub(crate) fn of_obstacle(obstacle: &Obstacle) -> Status {
+    let why = match obstacle {
+        Obstacle::Mirror(cell) => format!("the key is in a read-only mirror; write it in the cell {cell}"),
+        Obstacle::Fence => FENCED.to_owned(),
+        Obstacle::Embargo(notice) => format!("this lock is {notice}"),
+    };
+    Status::new(Code::Unavailable, format_args!("etcdserver: {why}"))
 }

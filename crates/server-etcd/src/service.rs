@@ -9,6 +9,7 @@ use bramah_cell::internal::{Backoff, VERSION_LIMIT, until_state};
 use bramah_cell::{Cell, KeyspaceFeed, KeyspaceNews, Leadership, Outage};
 use bramah_etcd::{Code, Status, pb};
 use bramah_machine::State;
+use bramah_machine::internal::obstacle;
 use bramah_machine::keyspace::{
     Access, Applied, Error, Found, Keyspace, Operation, Query, Reading, SINCE_VERSION,
 };
@@ -271,14 +272,20 @@ impl Handler {
         let Sent { reply, call } = self.etcd.writer.send(&self.caller, operation)?;
         match reply.await.unwrap_or(Err(Status::TIMED_OUT))? {
             Err(Error::NoSpace) => Box::pin(self.write_after_compaction(call.operation)).await,
-            Err(Error::TooManyRequests) => {
-                Err(match self.cell().read(|state| state.lease_wait_of(&call.operation)) {
-                    0 => Error::TooManyRequests.into(),
-                    left_ms => failures::lease_wait(left_ms),
-                })
+            Err(error @ (Error::TooManyRequests | Error::PermissionDenied)) => {
+                Err(Box::pin(self.refusal(&call.operation, error)).await)
             }
             result => Ok(result?),
         }
+    }
+
+    /// Names the other cell or the embargo behind an error, to a caller that could otherwise do the operation.
+    pub(crate) async fn refusal(&self, operation: &Operation, error: Error) -> Status {
+        let Some(obstacle) = self.cell().read(|state| obstacle(state, operation)) else {
+            return error.into();
+        };
+        let permitted = self.permit(|access| operation.permit(&access)).await;
+        permitted.err().unwrap_or_else(|| failures::of_obstacle(&obstacle))
     }
 
     /// A refusal changes nothing, so an operation that lacked room can be sent as a new call.

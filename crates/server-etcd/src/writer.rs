@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use bramah_cell::Outcomes;
+use bramah_cell::internal::{Responses, submit};
 use bramah_etcd::Status;
 use bramah_machine::internal::Renewal;
 use bramah_machine::keyspace::{Applied, Call, Error, MAX_CALL_BYTES, Operation, Origin, Reply};
@@ -186,7 +186,7 @@ impl Writer {
             Ok(outcomes) => writer.note_renewals(numbers, outcomes),
             Err(error) => writer.fail(&mut writer.calls.lock(), numbers, &failures::of_proposal(&error)),
         };
-        self.front.cell.submit(requests.requests, deadline, Box::new(done));
+        submit(&self.front.cell, requests.requests, deadline, Box::new(done));
     }
 
     /// Fails those of these calls that still wait.
@@ -197,7 +197,7 @@ impl Writer {
         }
     }
 
-    fn note_renewals(&self, numbers: Range<u64>, outcomes: Outcomes) {
+    fn note_renewals(&self, numbers: Range<u64>, outcomes: Responses) {
         let mut calls = None;
         for (number, outcome) in numbers.zip(outcomes.list) {
             if let Some(Renewal { ttl, revision, .. }) = outcome.as_ref().ok().and_then(Renewal::of)

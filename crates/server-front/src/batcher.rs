@@ -141,7 +141,7 @@ impl Batch {
         if !writers.is_empty() {
             let (done, outcomes) = oneshot::channel();
             let done = observer.report(observed, Box::new(move |outcomes| drop(done.send(outcomes))));
-            cell.submit(requests, deadline, done);
+            bramah_cell::internal::submit(cell, requests, deadline, done);
             let (congestion, submitted) = (Arc::clone(congestion), Instant::now());
             // The answers return to this thread together, too.
             tokio::spawn(async move {

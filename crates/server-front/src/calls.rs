@@ -133,8 +133,8 @@ impl Front {
                 }
                 Ok(translate::read(&self.cell.view(), &self.pinned, &caller, &read))
             }
-            Work::Write(command, mounted) => {
-                conditions.mounted = mounted;
+            Work::Write(command, extras) => {
+                (conditions.mounted, conditions.acquire) = (extras.mounted, extras.acquire);
                 let (identity, number) = match deduplication {
                     Deduplication::Key(key) => {
                         (translate::caller_identity(sender.principal.clone(), &key), None)

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use bramah_fuzz::{fuzz, within_bytes};
+use bramah_machine::internal::{Failure, Reply, Response, decode_responses};
 use bramah_machine::{
-    AclNames, Creation, HandleId, Identity, Mode, Moment, NodeKind, OpenNode, OpenSession, Outcome, Path,
-    Principal, Request, SessionId, State, decode_outcomes,
+    AclNames, Creation, HandleId, Identity, Mode, Moment, NodeKind, OpenNode, OpenSession, Path, Principal,
+    Request, SessionId, State,
 };
 use bramah_wire::v1;
 use prost::Message;
@@ -116,7 +117,7 @@ fn work(operation: Option<v1::Operation>, identity: Identity) {
             let mut events = Vec::new();
             let outcome = state.apply(request, Moment { time_ms: 1, term: 1 }, &mut events);
             told(&state, &events);
-            sent(outcome);
+            sent(outcome.map(Reply::Plain).map_err(Failure::Plain));
         }
     }
 }
@@ -129,8 +130,8 @@ fn told(state: &State, events: &[bramah_machine::Event]) {
     }
 }
 
-fn sent(outcome: Outcome) {
-    let outcomes = bramah_cell::Outcomes { list: vec![outcome], tried_before: true };
+fn sent(outcome: Response) {
+    let outcomes = bramah_cell::internal::Responses { list: vec![outcome], tried_before: true };
     let sent = translate::outcomes(Ok(outcomes)).next().expect("there is one");
     assert_eq!(v1::Outcome::decode(&*sent.encode_to_vec()).as_ref(), Ok(&sent));
 }
@@ -146,7 +147,7 @@ fn change_of_members(request: v1::ChangeMembersRequest) {
 fn outcomes() {
     fuzz!("outcomes", |bytes| {
         within_bytes(LISTS_BYTES + in_proportion(bytes), || {
-            let Ok(outcomes) = decode_outcomes(bytes) else { return };
+            let Ok(outcomes) = decode_responses(bytes) else { return };
             outcomes.into_iter().for_each(sent);
         });
     });

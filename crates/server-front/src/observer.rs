@@ -6,8 +6,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use bramah_cell::internal::{Respond, Responses};
 use bramah_cell::spans::{OpenSpan, SpanRecorder, SpanValue};
-use bramah_cell::{Cell, Done, Outcomes, ProposeError, Requests, WallClock};
+use bramah_cell::{Cell, ProposeError, Requests, WallClock};
+use bramah_machine::internal::{Opened, Reply, revealed};
 use bramah_machine::{Answer, Command, HandleId, Path, SessionId, TxnOperation, Verb};
 use bramah_wire::v1;
 use bramah_wire::v1::change_members_request::Change as Members;
@@ -157,7 +159,7 @@ impl Observer {
     }
 
     /// Reports the observed changes before `done` is told their outcomes.
-    pub fn report(&self, observed: Vec<Observed>, done: Done) -> Done {
+    pub fn report(&self, observed: Vec<Observed>, done: Respond) -> Respond {
         if observed.is_empty() {
             return done;
         }
@@ -178,12 +180,12 @@ impl Observer {
     }
 
     /// Runs on the thread of consensus.
-    fn ended(&self, all: Vec<Observed>, outcomes: &Result<Outcomes, ProposeError>) {
+    fn ended(&self, all: Vec<Observed>, outcomes: &Result<Responses, ProposeError>) {
         let mut records = Vec::new();
         for observed in all {
-            match outcomes.as_ref().map(|outcomes| outcomes.list.get(observed.place)) {
+            match outcomes.as_ref().map(|outcomes| outcomes.list.get(observed.place).cloned().map(revealed)) {
                 Ok(Some(Ok(answer))) => self.succeeded(observed, answer, &mut records),
-                Ok(Some(Err(refusal))) => observed.fail(|| translate::refused(refusal)),
+                Ok(Some(Err(refusal))) => observed.fail(|| translate::refused_for(refusal)),
                 Ok(None) => {}
                 Err(error) => observed.fail(|| translate::propose_failure(error)),
             }
@@ -192,22 +194,23 @@ impl Observer {
     }
 
     /// Logs a change, and adds its record if there is an audit log. An opening that has acquired the lock counts as two changes.
-    fn succeeded(&self, observed: Observed, answer: &Answer, records: &mut Vec<Record>) {
+    fn succeeded(&self, observed: Observed, reply: Reply, records: &mut Vec<Record>) {
         let Observed { sender, call, mut change, otherwise, .. } = observed;
-        let mut acquired = None;
-        match answer {
-            Answer::Txn { held: false, .. } => change.parts = otherwise,
-            Answer::Txn { answers, .. } => {
-                if let [Answer::NodeOpened { handle, .. }, _] = answers[..] {
-                    change.handle = Some(handle.0);
-                    let (path, handle) = (change.path.clone(), change.handle);
-                    acquired = Some(Change { operation: "acquire", path, handle, ..Change::default() });
-                }
+        let acquires = matches!(reply, Reply::Opened(Opened { acquired: Some(_), .. }));
+        match reply {
+            Reply::Plain(Answer::Txn { held: false, .. }) => change.parts = otherwise,
+            Reply::Plain(Answer::NodeOpened { handle, .. }) | Reply::Opened(Opened { handle, .. }) => {
+                change.handle = Some(handle.0)
             }
-            Answer::NodeOpened { handle, .. } => change.handle = Some(handle.0),
             _ => {}
         }
-        let revision = revision(answer);
+        let acquired = acquires.then(|| Change {
+            operation: "acquire",
+            path: change.path.clone(),
+            handle: change.handle,
+            ..Change::default()
+        });
+        let revision = revision(&reply.into());
         for change in [change].into_iter().chain(acquired) {
             log(&sender, &change, revision, "OK");
             if self.audit.is_some() {

@@ -93,6 +93,7 @@ export interface Lock {
   holder_count: number;
   waiter_count: number;
   delay_left_ms: number;
+  withheld: string;
 }
 
 export interface Party {
@@ -172,6 +173,18 @@ export interface Mirror {
   trouble: string;
 }
 
+export interface Follower {
+  cell: string;
+  mirrors: Mirror["target"][];
+  listed: boolean;
+}
+
+export interface Withheld {
+  scope: string;
+  keys: boolean;
+  message: string;
+}
+
 /** What a GET of each route below /v1/ returns. */
 export interface Answers {
   history: { samples: Sample[] };
@@ -179,12 +192,12 @@ export interface Answers {
     cells: { name: string; addresses: string[] }[];
     mounts: { path: string; home: string; cells: string[]; state: string }[];
   };
-  mirrors: { mirrors: Mirror[] };
+  mirrors: { mirrors: Mirror[]; followers: Follower[] };
   identity: Identity;
   nodes: Stat & { may_write: boolean };
   directories: { entries: Entry[]; more: boolean };
   counters: { value_text: string };
-  locks: { locks: Lock[]; more: boolean };
+  locks: { locks: Lock[]; more: boolean; withheld: Withheld[] };
   sessions: { sessions: Session[]; more: boolean };
   "sessions/": SessionDetails;
   services: { services: Service[] };

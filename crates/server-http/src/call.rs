@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::{Cell, Follower, Interest};
+use bramah_machine::internal::check_owned;
 use bramah_machine::{Conditions, Extent, HISTORY_VERSION, Path, Principal, Session, SessionId, State};
 use bramah_server_front::audit::Sender;
 use bramah_server_front::calls::{Deduplication, Front, SingleCall, outage_failure};
@@ -103,7 +104,8 @@ impl Call {
     /// For handlers that read the state themselves: refuses the request unless this cell has so much of its node.
     pub(crate) fn check_owned(&self, state: &State, extent: Extent) -> Result<()> {
         let (path, part) = parse_name(&self.path, self.cell().name())?;
-        Ok(state.check_owned(&path, part.unwrap_or(extent))?)
+        Ok(check_owned(state, &path, part.unwrap_or(extent))
+            .map_err(bramah_server_front::translate::refused_for)?)
     }
 
     pub(crate) fn sender(&self) -> Sender {

@@ -32,7 +32,8 @@ pub(crate) struct ProblemDetails {
     detail: String,
     /// A machine-readable error code, such as `not_found`. The command line and gRPC use the same codes.
     code: String,
-    /// Distinguishes errors with the same code: `wrong_cell`, `token_revoked` or `mirror_overtaken`. More may follow.
+    /// Distinguishes errors with the same code: `wrong_cell`, `token_revoked`, `mirror_overtaken`, `lock_withheld` or
+    /// `tree_too_large`. More may follow.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
     /// Whether the request may have taken effect. If false, it certainly did not.

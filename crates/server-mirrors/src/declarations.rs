@@ -1,4 +1,4 @@
-//! Tells other cells what this one holds of them, and answers what they tell it (guarantees M-3, M-5).
+//! Tells other cells what this one holds of them, and answers what they tell it (guarantees M-3, M-4).
 //!
 //! A cell cannot know that its peer has lost its past, so it repeats the declaration. One without news causes no log entry.
 
@@ -6,14 +6,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_cell::internal::{Backoff, DUTY_LIMIT, propose_tagged};
-use bramah_machine::internal::LAPSE_VERSION;
-use bramah_machine::mirror::{Declaration, NoteProgress, Scope};
+use bramah_cell::internal::{Backoff, DUTY_LIMIT};
+use bramah_machine::mirror::{Declaration, Scope};
 use bramah_machine::{Command, Path, Request, State};
 use bramah_server_front::audit::Sender;
 use bramah_server_front::identity::authenticator::Identity;
 use bramah_server_front::translate::unavailable;
-use bramah_server_front::warnings::mirror_status::ROLLED_BACK;
 use bramah_wire::mirrors::change_request::Verb;
 use bramah_wire::mirrors::{ChangeRequest, Source};
 use bramah_wire::v1::Failure;
@@ -74,12 +72,7 @@ impl Mirrors {
             let declaration = self.front.cell.read(|state| {
                 addresses_of(state, cell).ok().filter(|all| all.iter().any(|one| one == address))?;
                 let (own, history) = (self.front.cell.name().to_owned(), state.history().id);
-                Some(Declaration {
-                    cell: own,
-                    history,
-                    holdings: state.holdings_of(cell)?,
-                    seen: state.progress_of(cell),
-                })
+                Some(Declaration { cell: own, history, holdings: state.holdings_of(cell)?, seen: None })
             });
             let declaration = declaration.ok_or_else(|| unavailable("the list of cells was changed"))?;
             let request = ChangeRequest {
@@ -89,17 +82,7 @@ impl Mirrors {
                 ..ChangeRequest::default()
             };
             let answer = timeout(DUTY_LIMIT, client.change(request)).await;
-            let reply = answer.map_err(|_| unavailable("it did not answer in time"))?.map_err(from_status)?;
-            let news = reply
-                .into_inner()
-                .progress
-                .map(messages::progress)
-                .filter(|it| Some(*it) != declaration.seen);
-            if let Some(progress) = news.filter(|_| self.front.cell.read(State::version) >= LAPSE_VERSION) {
-                // The next answer makes up for a failure.
-                let note = NoteProgress { cell: cell.to_owned(), progress };
-                let _ = propose_tagged(&self.front.cell, &note, Instant::now() + DUTY_LIMIT).await;
-            }
+            answer.map_err(|_| unavailable("it did not answer in time"))?.map_err(from_status)?;
             sleep(DECLARE_EVERY).await;
         }
     }
@@ -128,9 +111,6 @@ impl Mirrors {
         self.front.read_barrier(deadline).await?;
         if self.front.cell.read(State::rivals).contains(&declaration.cell) {
             tracing::warn!("the cell {} has taken over data that is still writable here", declaration.cell);
-        }
-        if self.front.cell.read(|state| state.rollback_delay().is_some()) {
-            tracing::warn!("{ROLLED_BACK}");
         }
         if !yielded.is_empty() {
             self.record(sender, "yield_to_cell", &Scope::Tree(Path::root()));

@@ -28,8 +28,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bramah_cell::Requests;
+use bramah_machine::Request;
+use bramah_machine::internal::Reply;
 use bramah_machine::mirror::MirrorCommand;
-use bramah_machine::{Answer, Request};
 use bramah_server_front::calls::Front;
 use bramah_server_front::dialer::Dialer;
 use bramah_server_front::identity::authenticator::Identity;
@@ -72,21 +73,29 @@ impl Mirrors {
         by: &Identity,
         command: MirrorCommand,
         deadline: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<Reply, Failure> {
         let identity = translate::caller_identity(by.principal.clone(), &[]);
         let (request, mut requests) = (Request { identity, command: command.into() }, Requests::default());
         let encoded = request.encode_with(&self.front.conditions_of(by));
         let pushed = encoded.and_then(|encoded| requests.push_encoded(&request, &encoded));
         pushed.map_err(|error| translate::batch_failure(&error))?;
         let (done, outcomes) = oneshot::channel();
-        self.front.cell.submit(requests, deadline, Box::new(|outcomes| drop(done.send(outcomes))));
+        bramah_cell::internal::submit(
+            &self.front.cell,
+            requests,
+            deadline,
+            Box::new(|outcomes| drop(done.send(outcomes))),
+        );
         let lost = || Failure {
             may_have_been_done: true,
             ..translate::failure(Code::Unavailable, "this replica is stopping".to_owned())
         };
         let outcomes =
             outcomes.await.map_err(|_| lost())?.map_err(|error| translate::propose_failure(&error))?;
-        outcomes.list.into_iter().next().ok_or_else(lost)?.map_err(|refusal| messages::refused(&refusal))
+        outcomes.list.into_iter().next().ok_or_else(lost)?.map_err(|failure| match failure {
+            bramah_machine::internal::Failure::Plain(refusal) => messages::refused(&refusal),
+            failure => translate::refused_for(failure),
+        })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use bramah_cell::internal::AwaitedEntries;
 use bramah_machine::Principal;
+use bramah_machine::internal::{Follower, followers, may_know};
 use bramah_machine::mirror::{Mirror, Scope};
 use bramah_server_front::identity::authenticator::Identity;
 use bramah_server_front::translate::{failure, invalid, unavailable};
@@ -37,6 +38,16 @@ impl Mirrors {
             fenced: view.is_fenced(),
             unlisted_holders,
             rivals: view.rivals(),
+            followers: followers(&view)
+                .map(|Follower { cell, scopes, is_listed, .. }| {
+                    let known = scopes.iter().filter(|scope| may_know(&view, &caller.principal, scope));
+                    wire::Follower {
+                        cell,
+                        scopes: known.map(messages::wire_scope).collect(),
+                        listed: is_listed,
+                    }
+                })
+                .collect(),
         })
     }
 

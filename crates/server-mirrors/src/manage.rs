@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_machine::internal::{LAPSE_VERSION, MirrorEnd};
+use bramah_machine::internal::{LAPSE_VERSION, MirrorEnd, forgetting};
 use bramah_machine::keyspace::KeyRange;
 use bramah_machine::mirror::{Action, End, Mirror, MirrorCommand, Pause, Scope, Summary};
 use bramah_machine::planted::{self, Bug};
@@ -42,31 +42,13 @@ impl Mirrors {
             return Ok(ChangeReply { history, ..ChangeReply::default() });
         }
         if verb == Verb::Declare {
-            self.take_declaration(by, sender, request, deadline).await?;
-            let progress = self.front.cell.read(|state| messages::wire_progress(state.progress()));
-            return Ok(ChangeReply { progress: Some(progress), ..ChangeReply::default() });
+            return self
+                .take_declaration(by, sender, request, deadline)
+                .await
+                .map(|()| ChangeReply::default());
         }
-        if verb == Verb::LiftFence {
-            let root = Scope::Tree(Path::root());
-            self.permit(by, &root)?;
-            if self
-                .front
-                .cell
-                .read(|state| state.is_fenced() || state.has_contested_locks() || !state.rivals().is_empty())
-            {
-                self.lift_fence(true, deadline).await?;
-                self.record(sender, "lift_fence", &root);
-            }
-            return Ok(ChangeReply::default());
-        }
-        if verb == Verb::ForgetLeases {
-            let root = Scope::Tree(Path::root());
-            self.permit(by, &Scope::Keys(bytes::Bytes::new()))?;
-            if self.front.cell.read(State::version) >= LAPSE_VERSION {
-                self.propose(by, MirrorCommand::new(0, root.clone(), Action::ForgetLeases), deadline).await?;
-                self.record(sender, "forget_leases", &root);
-            }
-            return Ok(ChangeReply::default());
+        if matches!(verb, Verb::LiftFence | Verb::ForgetLeases | Verb::ForgetCell) {
+            return self.change_waits(by, sender, request, deadline).await.map(|()| ChangeReply::default());
         }
         let target = messages::scope(request.target, self.front.cell.name())?;
         self.permit(by, &target)?;
@@ -104,7 +86,7 @@ impl Mirrors {
                     None => self.at(&target)?,
                 };
                 let (reply, failure) =
-                    self.compare(mirror, Limits { answer: deadline, end: deadline }).await?;
+                    self.compare(mirror, Limits { answer: deadline, end: deadline }, request.page).await?;
                 return failure.map_or(Ok(reply), Err);
             }
             Verb::PreviewPromotion => return self.preview(&target, deadline, Duration::MAX).await,
@@ -125,7 +107,12 @@ impl Mirrors {
                 };
                 ("promote_mirror", self.at(&target)?.command(action))
             }
-            Verb::Unspecified | Verb::Identify | Verb::LiftFence | Verb::Declare | Verb::ForgetLeases => {
+            Verb::Unspecified
+            | Verb::Identify
+            | Verb::LiftFence
+            | Verb::Declare
+            | Verb::ForgetLeases
+            | Verb::ForgetCell => {
                 return Err(invalid("this replica is too old for the change; upgrade all replicas"));
             }
         };
@@ -166,6 +153,37 @@ impl Mirrors {
             }
         }
         Ok(ChangeReply { mirror: Some(self.mirror_status(&mirror)), ..reply })
+    }
+
+    /// The changes that concern no single mirror.
+    async fn change_waits(
+        &self,
+        by: &Identity,
+        sender: Sender,
+        request: ChangeRequest,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let (verb, root, cell) = (request.verb(), Scope::Tree(Path::root()), &self.front.cell);
+        self.permit(
+            by,
+            &if verb == Verb::ForgetLeases { Scope::Keys(bytes::Bytes::new()) } else { root.clone() },
+        )?;
+        let operation = match verb {
+            Verb::ForgetCell => {
+                let name = request.source.unwrap_or_default().cell;
+                let unknown =
+                    || failure(Code::NotFound, format!("the cell {name} holds nothing of this one"));
+                let command = cell.read(|state| forgetting(state, &name)).ok_or_else(unknown)?;
+                self.propose(by, command, deadline).await.map(|_| "forget_cell")
+            }
+            _ if cell.read(State::version) < LAPSE_VERSION => return Ok(()),
+            Verb::ForgetLeases => {
+                let command = MirrorCommand::new(0, root.clone(), Action::ForgetLeases);
+                self.propose(by, command, deadline).await.map(|_| "forget_leases")
+            }
+            _ => self.lift_fence(true, deadline).await.map(|()| "lift_fence"),
+        };
+        operation.map(|operation| self.record(sender, operation, &root))
     }
 
     /// This comes before the replica uses its credentials for the caller.
@@ -222,7 +240,7 @@ impl Mirrors {
     ) -> Result<ChangeReply, Failure> {
         let within = |limit: Duration| Instant::now() + limit.min((deadline - Instant::now()) / 2);
         let limits = Limits { answer: within(COMPARISON_LIMIT), end: within(limit) };
-        Ok(self.compare(self.at(target)?, limits).await?.0)
+        Ok(self.compare(self.at(target)?, limits, None).await?.0)
     }
 
     pub(crate) fn record(&self, sender: Sender, operation: &'static str, target: &Scope) {

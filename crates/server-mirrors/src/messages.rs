@@ -3,8 +3,7 @@
 use std::error::Error;
 
 use bramah_machine::mirror::{
-    Declaration, End, EndedMirror, Holding, MAX_SCOPE_BYTES, Mirror, Pause, Progress, Scope, SourceError,
-    Tenure,
+    Declaration, End, EndedMirror, Holding, MAX_SCOPE_BYTES, Mirror, Pause, Scope, SourceError, Tenure,
 };
 use bramah_machine::{Path, QuotaKind, Refusal};
 use bramah_server_front::dialer::root_cause;
@@ -41,7 +40,7 @@ pub(crate) fn source(source: Option<wire::Source>) -> Result<(String, Scope), Fa
     Ok((source.cell, scope))
 }
 
-fn wire_scope(scope: &Scope) -> wire::Scope {
+pub(crate) fn wire_scope(scope: &Scope) -> wire::Scope {
     wire::Scope { name: Bytes::copy_from_slice(scope.as_bytes()), keys: matches!(scope, Scope::Keys(_)) }
 }
 
@@ -79,7 +78,7 @@ pub(crate) fn ended(
 }
 
 pub(crate) fn wire_declaration(
-    Declaration { cell, history, holdings, seen }: &Declaration,
+    Declaration { cell, history, holdings, .. }: &Declaration,
 ) -> wire::Declaration {
     let holding = |Holding { source, history, target, tenure }: &Holding| {
         let (tenure, revision) = match *tenure {
@@ -96,25 +95,13 @@ pub(crate) fn wire_declaration(
         cell: cell.clone(),
         history: *history,
         holdings: holdings.iter().map(holding).collect(),
-        seen: seen.map(wire_progress),
+        seen: None,
     }
-}
-
-pub(crate) fn wire_progress(
-    Progress { history, timeline, revision, key_revision, lock_ttl }: Progress,
-) -> wire::Progress {
-    wire::Progress { history, timeline, revision, key_revision, lock_ttl }
-}
-
-pub(crate) fn progress(
-    wire::Progress { history, timeline, revision, key_revision, lock_ttl }: wire::Progress,
-) -> Progress {
-    Progress { history, timeline, revision, key_revision, lock_ttl }
 }
 
 /// Reads a declaration to the cell with this name.
 pub(crate) fn declaration(
-    wire::Declaration { cell, history, holdings, seen }: wire::Declaration,
+    wire::Declaration { cell, history, holdings, .. }: wire::Declaration,
     name: &str,
 ) -> Result<Declaration, Failure> {
     let holding = |it: wire::Holding| {
@@ -133,7 +120,7 @@ pub(crate) fn declaration(
         })
     };
     let holdings = holdings.into_iter().map(holding).collect::<Result<_, Failure>>()?;
-    Ok(Declaration { cell, history, holdings, seen: seen.map(progress) })
+    Ok(Declaration { cell, history, holdings, seen: None })
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Result<Bytes, Failure> {

@@ -169,10 +169,15 @@ backup:
 restore:
   # s3://BUCKET/PREFIX, or /backups for backup.existingClaim; either may be followed by /NAME.backup.
   from: ""
-  # A time such as 2026-12-22T10:00:00Z or "15m ago", revision:N, etcd:N or entry:N. Empty: as late as possible.
+  # A time such as 2026-12-22T10:00:00Z, revision:N, etcd:N or entry:N. Empty: as late as possible.
   until: ""
   # 16 hexadecimal digits, in quotes. It is only needed if the source is ambiguous.
   history: ""
+  # How long no lock is granted, such as 0s if the old cell has been down for two minutes. Empty: two minutes.
+  lock_delay: ""
+  # Empty: those of backup.s3.
+  endpoint: ""
+  region: ""
 
 # Both need the Prometheus Operator.
 monitoring:

@@ -165,9 +165,10 @@ func (r *Router) Open(ctx context.Context, open *pb.OpenNode) (handle *session.H
 }
 
 // SequencerPath returns the path for the sequencers of a node in the cell of k.
-func (r *Router) SequencerPath(k *session.Keeper, path string) string {
+// A node that has moved to the local cell keeps its short name, so that a fence compares it with its former holders.
+func (r *Router) SequencerPath(k *session.Keeper, path string, hasMoved bool) string {
 	_, path = Split(path)
-	if k != r.local.keeper || r.hasOthers() || k.KnowsOtherCells() {
+	if k != r.local.keeper || !hasMoved && (r.hasOthers() || k.KnowsOtherCells()) {
 		return join(k.Status().Cell, path)
 	}
 	return path

@@ -201,6 +201,67 @@ func (HandleState_Place) EnumDescriptor() ([]byte, []int) {
 	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{6, 0}
 }
 
+type Embargo_Cause int32
+
+const (
+	Embargo_CAUSE_UNSPECIFIED Embargo_Cause = 0
+	Embargo_RESTORE           Embargo_Cause = 1
+	Embargo_PROMOTION         Embargo_Cause = 2
+	Embargo_SWITCH            Embargo_Cause = 3
+	Embargo_RESTART           Embargo_Cause = 4
+	Embargo_FAIL_OVER         Embargo_Cause = 5
+	Embargo_ROLLBACK          Embargo_Cause = 6
+)
+
+// Enum value maps for Embargo_Cause.
+var (
+	Embargo_Cause_name = map[int32]string{
+		0: "CAUSE_UNSPECIFIED",
+		1: "RESTORE",
+		2: "PROMOTION",
+		3: "SWITCH",
+		4: "RESTART",
+		5: "FAIL_OVER",
+		6: "ROLLBACK",
+	}
+	Embargo_Cause_value = map[string]int32{
+		"CAUSE_UNSPECIFIED": 0,
+		"RESTORE":           1,
+		"PROMOTION":         2,
+		"SWITCH":            3,
+		"RESTART":           4,
+		"FAIL_OVER":         5,
+		"ROLLBACK":          6,
+	}
+)
+
+func (x Embargo_Cause) Enum() *Embargo_Cause {
+	p := new(Embargo_Cause)
+	*p = x
+	return p
+}
+
+func (x Embargo_Cause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Embargo_Cause) Descriptor() protoreflect.EnumDescriptor {
+	return file_bramah_v1_bramah_proto_enumTypes[3].Descriptor()
+}
+
+func (Embargo_Cause) Type() protoreflect.EnumType {
+	return &file_bramah_v1_bramah_proto_enumTypes[3]
+}
+
+func (x Embargo_Cause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Embargo_Cause.Descriptor instead.
+func (Embargo_Cause) EnumDescriptor() ([]byte, []int) {
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{7, 0}
+}
+
 type CounterCompares_Comparison int32
 
 const (
@@ -246,11 +307,11 @@ func (x CounterCompares_Comparison) String() string {
 }
 
 func (CounterCompares_Comparison) Descriptor() protoreflect.EnumDescriptor {
-	return file_bramah_v1_bramah_proto_enumTypes[3].Descriptor()
+	return file_bramah_v1_bramah_proto_enumTypes[4].Descriptor()
 }
 
 func (CounterCompares_Comparison) Type() protoreflect.EnumType {
-	return &file_bramah_v1_bramah_proto_enumTypes[3]
+	return &file_bramah_v1_bramah_proto_enumTypes[4]
 }
 
 func (x CounterCompares_Comparison) Number() protoreflect.EnumNumber {
@@ -259,7 +320,7 @@ func (x CounterCompares_Comparison) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CounterCompares_Comparison.Descriptor instead.
 func (CounterCompares_Comparison) EnumDescriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{48, 0}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{49, 0}
 }
 
 type Failure_Code int32
@@ -373,11 +434,11 @@ func (x Failure_Code) String() string {
 }
 
 func (Failure_Code) Descriptor() protoreflect.EnumDescriptor {
-	return file_bramah_v1_bramah_proto_enumTypes[4].Descriptor()
+	return file_bramah_v1_bramah_proto_enumTypes[5].Descriptor()
 }
 
 func (Failure_Code) Type() protoreflect.EnumType {
-	return &file_bramah_v1_bramah_proto_enumTypes[4]
+	return &file_bramah_v1_bramah_proto_enumTypes[5]
 }
 
 func (x Failure_Code) Number() protoreflect.EnumNumber {
@@ -386,7 +447,7 @@ func (x Failure_Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Failure_Code.Descriptor instead.
 func (Failure_Code) EnumDescriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{71, 0}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{73, 0}
 }
 
 type Failure_Reason int32
@@ -397,6 +458,8 @@ const (
 	Failure_TOKEN_REVOKED      Failure_Reason = 2
 	Failure_MIRROR_OVERTAKEN   Failure_Reason = 3
 	Failure_SESSION_REVOKED    Failure_Reason = 4
+	Failure_LOCK_WITHHELD      Failure_Reason = 5
+	Failure_TREE_TOO_LARGE     Failure_Reason = 6
 )
 
 // Enum value maps for Failure_Reason.
@@ -407,6 +470,8 @@ var (
 		2: "TOKEN_REVOKED",
 		3: "MIRROR_OVERTAKEN",
 		4: "SESSION_REVOKED",
+		5: "LOCK_WITHHELD",
+		6: "TREE_TOO_LARGE",
 	}
 	Failure_Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED": 0,
@@ -414,6 +479,8 @@ var (
 		"TOKEN_REVOKED":      2,
 		"MIRROR_OVERTAKEN":   3,
 		"SESSION_REVOKED":    4,
+		"LOCK_WITHHELD":      5,
+		"TREE_TOO_LARGE":     6,
 	}
 )
 
@@ -428,11 +495,11 @@ func (x Failure_Reason) String() string {
 }
 
 func (Failure_Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_bramah_v1_bramah_proto_enumTypes[5].Descriptor()
+	return file_bramah_v1_bramah_proto_enumTypes[6].Descriptor()
 }
 
 func (Failure_Reason) Type() protoreflect.EnumType {
-	return &file_bramah_v1_bramah_proto_enumTypes[5]
+	return &file_bramah_v1_bramah_proto_enumTypes[6]
 }
 
 func (x Failure_Reason) Number() protoreflect.EnumNumber {
@@ -441,7 +508,7 @@ func (x Failure_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Failure_Reason.Descriptor instead.
 func (Failure_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{71, 1}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{73, 1}
 }
 
 type SessionRequest struct {
@@ -1003,6 +1070,7 @@ type HandleState struct {
 	LockGeneration uint64                 `protobuf:"varint,3,opt,name=lock_generation,json=lockGeneration,proto3" json:"lock_generation,omitempty"`
 	Shared         bool                   `protobuf:"varint,4,opt,name=shared,proto3" json:"shared,omitempty"`
 	AfterCall      uint64                 `protobuf:"varint,5,opt,name=after_call,json=afterCall,proto3" json:"after_call,omitempty"`
+	Embargo        *Embargo               `protobuf:"bytes,6,opt,name=embargo,proto3" json:"embargo,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1072,6 +1140,65 @@ func (x *HandleState) GetAfterCall() uint64 {
 	return 0
 }
 
+func (x *HandleState) GetEmbargo() *Embargo {
+	if x != nil {
+		return x.Embargo
+	}
+	return nil
+}
+
+type Embargo struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cause         Embargo_Cause          `protobuf:"varint,1,opt,name=cause,proto3,enum=bramah.v1.Embargo_Cause" json:"cause,omitempty"`
+	LeftMs        *uint64                `protobuf:"varint,2,opt,name=left_ms,json=leftMs,proto3,oneof" json:"left_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Embargo) Reset() {
+	*x = Embargo{}
+	mi := &file_bramah_v1_bramah_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Embargo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Embargo) ProtoMessage() {}
+
+func (x *Embargo) ProtoReflect() protoreflect.Message {
+	mi := &file_bramah_v1_bramah_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Embargo.ProtoReflect.Descriptor instead.
+func (*Embargo) Descriptor() ([]byte, []int) {
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Embargo) GetCause() Embargo_Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return Embargo_CAUSE_UNSPECIFIED
+}
+
+func (x *Embargo) GetLeftMs() uint64 {
+	if x != nil && x.LeftMs != nil {
+		return *x.LeftMs
+	}
+	return 0
+}
+
 type OpenSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -1089,7 +1216,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[7]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1101,7 +1228,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[7]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1114,7 +1241,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{7}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *OpenSession) GetSession() uint64 {
@@ -1192,7 +1319,7 @@ type SessionCall struct {
 
 func (x *SessionCall) Reset() {
 	*x = SessionCall{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[8]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +1331,7 @@ func (x *SessionCall) String() string {
 func (*SessionCall) ProtoMessage() {}
 
 func (x *SessionCall) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[8]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +1344,7 @@ func (x *SessionCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionCall.ProtoReflect.Descriptor instead.
 func (*SessionCall) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{8}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SessionCall) GetNumber() uint64 {
@@ -1270,7 +1397,7 @@ type SessionReply struct {
 
 func (x *SessionReply) Reset() {
 	*x = SessionReply{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[9]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1282,7 +1409,7 @@ func (x *SessionReply) String() string {
 func (*SessionReply) ProtoMessage() {}
 
 func (x *SessionReply) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[9]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1295,7 +1422,7 @@ func (x *SessionReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionReply.ProtoReflect.Descriptor instead.
 func (*SessionReply) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{9}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SessionReply) GetOpened() *Opened {
@@ -1413,7 +1540,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[10]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1425,7 +1552,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[10]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1438,7 +1565,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{10}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Opened) GetSession() uint64 {
@@ -1515,7 +1642,7 @@ type Leader struct {
 
 func (x *Leader) Reset() {
 	*x = Leader{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[11]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1527,7 +1654,7 @@ func (x *Leader) String() string {
 func (*Leader) ProtoMessage() {}
 
 func (x *Leader) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[11]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1540,7 +1667,7 @@ func (x *Leader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leader.ProtoReflect.Descriptor instead.
 func (*Leader) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{11}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Leader) GetReplica() uint64 {
@@ -1577,7 +1704,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[12]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1589,7 +1716,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[12]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1602,7 +1729,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{12}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Member) GetReplica() uint64 {
@@ -1650,7 +1777,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[13]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1662,7 +1789,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[13]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1675,7 +1802,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{13}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Answer) GetNumber() uint64 {
@@ -1703,7 +1830,7 @@ type CallRequest struct {
 
 func (x *CallRequest) Reset() {
 	*x = CallRequest{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[14]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1715,7 +1842,7 @@ func (x *CallRequest) String() string {
 func (*CallRequest) ProtoMessage() {}
 
 func (x *CallRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[14]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1728,7 +1855,7 @@ func (x *CallRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallRequest.ProtoReflect.Descriptor instead.
 func (*CallRequest) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{14}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CallRequest) GetIdempotencyKey() []byte {
@@ -1761,7 +1888,7 @@ type CallReply struct {
 
 func (x *CallReply) Reset() {
 	*x = CallReply{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[15]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1773,7 +1900,7 @@ func (x *CallReply) String() string {
 func (*CallReply) ProtoMessage() {}
 
 func (x *CallReply) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[15]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1786,7 +1913,7 @@ func (x *CallReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallReply.ProtoReflect.Descriptor instead.
 func (*CallReply) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{15}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CallReply) GetOutcome() *Outcome {
@@ -1833,7 +1960,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[16]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1845,7 +1972,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[16]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1858,7 +1985,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{16}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Operation) GetOperation() isOperation_Operation {
@@ -2274,7 +2401,7 @@ type SetContents struct {
 
 func (x *SetContents) Reset() {
 	*x = SetContents{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[17]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2286,7 +2413,7 @@ func (x *SetContents) String() string {
 func (*SetContents) ProtoMessage() {}
 
 func (x *SetContents) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[17]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2299,7 +2426,7 @@ func (x *SetContents) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContents.ProtoReflect.Descriptor instead.
 func (*SetContents) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{17}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SetContents) GetPath() string {
@@ -2340,7 +2467,7 @@ type CreateDirectory struct {
 
 func (x *CreateDirectory) Reset() {
 	*x = CreateDirectory{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[18]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2352,7 +2479,7 @@ func (x *CreateDirectory) String() string {
 func (*CreateDirectory) ProtoMessage() {}
 
 func (x *CreateDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[18]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2365,7 +2492,7 @@ func (x *CreateDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDirectory.ProtoReflect.Descriptor instead.
 func (*CreateDirectory) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{18}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CreateDirectory) GetPath() string {
@@ -2392,7 +2519,7 @@ type Delete struct {
 
 func (x *Delete) Reset() {
 	*x = Delete{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[19]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2404,7 +2531,7 @@ func (x *Delete) String() string {
 func (*Delete) ProtoMessage() {}
 
 func (x *Delete) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[19]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2417,7 +2544,7 @@ func (x *Delete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delete.ProtoReflect.Descriptor instead.
 func (*Delete) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{19}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Delete) GetPath() string {
@@ -2447,7 +2574,7 @@ type Increment struct {
 
 func (x *Increment) Reset() {
 	*x = Increment{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[20]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2459,7 +2586,7 @@ func (x *Increment) String() string {
 func (*Increment) ProtoMessage() {}
 
 func (x *Increment) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[20]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2472,7 +2599,7 @@ func (x *Increment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Increment.ProtoReflect.Descriptor instead.
 func (*Increment) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{20}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Increment) GetPath() string {
@@ -2522,7 +2649,7 @@ type ResetCounter struct {
 
 func (x *ResetCounter) Reset() {
 	*x = ResetCounter{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[21]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2534,7 +2661,7 @@ func (x *ResetCounter) String() string {
 func (*ResetCounter) ProtoMessage() {}
 
 func (x *ResetCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[21]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2547,7 +2674,7 @@ func (x *ResetCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetCounter.ProtoReflect.Descriptor instead.
 func (*ResetCounter) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{21}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ResetCounter) GetPath() string {
@@ -2587,7 +2714,7 @@ type GetContents struct {
 
 func (x *GetContents) Reset() {
 	*x = GetContents{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[22]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2599,7 +2726,7 @@ func (x *GetContents) String() string {
 func (*GetContents) ProtoMessage() {}
 
 func (x *GetContents) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[22]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2612,7 +2739,7 @@ func (x *GetContents) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetContents.ProtoReflect.Descriptor instead.
 func (*GetContents) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{22}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetContents) GetPath() string {
@@ -2631,7 +2758,7 @@ type GetStat struct {
 
 func (x *GetStat) Reset() {
 	*x = GetStat{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[23]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2643,7 +2770,7 @@ func (x *GetStat) String() string {
 func (*GetStat) ProtoMessage() {}
 
 func (x *GetStat) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[23]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2656,7 +2783,7 @@ func (x *GetStat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStat.ProtoReflect.Descriptor instead.
 func (*GetStat) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{23}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GetStat) GetPath() string {
@@ -2675,7 +2802,7 @@ type GetCounter struct {
 
 func (x *GetCounter) Reset() {
 	*x = GetCounter{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[24]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2687,7 +2814,7 @@ func (x *GetCounter) String() string {
 func (*GetCounter) ProtoMessage() {}
 
 func (x *GetCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[24]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2700,7 +2827,7 @@ func (x *GetCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCounter.ProtoReflect.Descriptor instead.
 func (*GetCounter) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{24}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetCounter) GetPath() string {
@@ -2722,7 +2849,7 @@ type ReadDirectory struct {
 
 func (x *ReadDirectory) Reset() {
 	*x = ReadDirectory{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[25]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2734,7 +2861,7 @@ func (x *ReadDirectory) String() string {
 func (*ReadDirectory) ProtoMessage() {}
 
 func (x *ReadDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[25]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2747,7 +2874,7 @@ func (x *ReadDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDirectory.ProtoReflect.Descriptor instead.
 func (*ReadDirectory) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{25}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReadDirectory) GetPath() string {
@@ -2789,7 +2916,7 @@ type Mode struct {
 
 func (x *Mode) Reset() {
 	*x = Mode{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[26]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2801,7 +2928,7 @@ func (x *Mode) String() string {
 func (*Mode) ProtoMessage() {}
 
 func (x *Mode) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[26]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2814,7 +2941,7 @@ func (x *Mode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mode.ProtoReflect.Descriptor instead.
 func (*Mode) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{26}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Mode) GetRead() bool {
@@ -2849,7 +2976,7 @@ type AclNames struct {
 
 func (x *AclNames) Reset() {
 	*x = AclNames{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[27]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2861,7 +2988,7 @@ func (x *AclNames) String() string {
 func (*AclNames) ProtoMessage() {}
 
 func (x *AclNames) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[27]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2874,7 +3001,7 @@ func (x *AclNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AclNames.ProtoReflect.Descriptor instead.
 func (*AclNames) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{27}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AclNames) GetRead() string {
@@ -2913,7 +3040,7 @@ type OpenNode struct {
 
 func (x *OpenNode) Reset() {
 	*x = OpenNode{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[28]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2925,7 +3052,7 @@ func (x *OpenNode) String() string {
 func (*OpenNode) ProtoMessage() {}
 
 func (x *OpenNode) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[28]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2938,7 +3065,7 @@ func (x *OpenNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenNode.ProtoReflect.Descriptor instead.
 func (*OpenNode) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{28}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *OpenNode) GetPath() string {
@@ -3004,7 +3131,7 @@ type Creation struct {
 
 func (x *Creation) Reset() {
 	*x = Creation{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[29]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3016,7 +3143,7 @@ func (x *Creation) String() string {
 func (*Creation) ProtoMessage() {}
 
 func (x *Creation) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[29]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3029,7 +3156,7 @@ func (x *Creation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Creation.ProtoReflect.Descriptor instead.
 func (*Creation) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{29}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Creation) GetMust() bool {
@@ -3083,7 +3210,7 @@ type CloseHandles struct {
 
 func (x *CloseHandles) Reset() {
 	*x = CloseHandles{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[30]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3095,7 +3222,7 @@ func (x *CloseHandles) String() string {
 func (*CloseHandles) ProtoMessage() {}
 
 func (x *CloseHandles) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[30]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3108,7 +3235,7 @@ func (x *CloseHandles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseHandles.ProtoReflect.Descriptor instead.
 func (*CloseHandles) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{30}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CloseHandles) GetHandles() []uint64 {
@@ -3129,7 +3256,7 @@ type Acquire struct {
 
 func (x *Acquire) Reset() {
 	*x = Acquire{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[31]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3141,7 +3268,7 @@ func (x *Acquire) String() string {
 func (*Acquire) ProtoMessage() {}
 
 func (x *Acquire) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[31]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3154,7 +3281,7 @@ func (x *Acquire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acquire.ProtoReflect.Descriptor instead.
 func (*Acquire) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{31}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Acquire) GetHandle() uint64 {
@@ -3187,7 +3314,7 @@ type CancelAcquire struct {
 
 func (x *CancelAcquire) Reset() {
 	*x = CancelAcquire{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[32]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3199,7 +3326,7 @@ func (x *CancelAcquire) String() string {
 func (*CancelAcquire) ProtoMessage() {}
 
 func (x *CancelAcquire) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[32]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3212,7 +3339,7 @@ func (x *CancelAcquire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelAcquire.ProtoReflect.Descriptor instead.
 func (*CancelAcquire) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{32}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CancelAcquire) GetHandle() uint64 {
@@ -3231,7 +3358,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[33]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3243,7 +3370,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[33]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3256,7 +3383,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{33}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Release) GetHandle() uint64 {
@@ -3278,7 +3405,7 @@ type Sequencer struct {
 
 func (x *Sequencer) Reset() {
 	*x = Sequencer{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[34]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3290,7 +3417,7 @@ func (x *Sequencer) String() string {
 func (*Sequencer) ProtoMessage() {}
 
 func (x *Sequencer) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[34]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3303,7 +3430,7 @@ func (x *Sequencer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sequencer.ProtoReflect.Descriptor instead.
 func (*Sequencer) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{34}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Sequencer) GetPath() string {
@@ -3344,7 +3471,7 @@ type SetSequencer struct {
 
 func (x *SetSequencer) Reset() {
 	*x = SetSequencer{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[35]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3356,7 +3483,7 @@ func (x *SetSequencer) String() string {
 func (*SetSequencer) ProtoMessage() {}
 
 func (x *SetSequencer) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[35]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3369,7 +3496,7 @@ func (x *SetSequencer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSequencer.ProtoReflect.Descriptor instead.
 func (*SetSequencer) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{35}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SetSequencer) GetHandle() uint64 {
@@ -3395,7 +3522,7 @@ type CheckSequencer struct {
 
 func (x *CheckSequencer) Reset() {
 	*x = CheckSequencer{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[36]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3407,7 +3534,7 @@ func (x *CheckSequencer) String() string {
 func (*CheckSequencer) ProtoMessage() {}
 
 func (x *CheckSequencer) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[36]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3420,7 +3547,7 @@ func (x *CheckSequencer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckSequencer.ProtoReflect.Descriptor instead.
 func (*CheckSequencer) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{36}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CheckSequencer) GetSequencer() *Sequencer {
@@ -3447,7 +3574,7 @@ type OnHandle struct {
 
 func (x *OnHandle) Reset() {
 	*x = OnHandle{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[37]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3459,7 +3586,7 @@ func (x *OnHandle) String() string {
 func (*OnHandle) ProtoMessage() {}
 
 func (x *OnHandle) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[37]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3472,7 +3599,7 @@ func (x *OnHandle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OnHandle.ProtoReflect.Descriptor instead.
 func (*OnHandle) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{37}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *OnHandle) GetHandle() uint64 {
@@ -3585,7 +3712,7 @@ type ReadOnHandle struct {
 
 func (x *ReadOnHandle) Reset() {
 	*x = ReadOnHandle{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[38]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3597,7 +3724,7 @@ func (x *ReadOnHandle) String() string {
 func (*ReadOnHandle) ProtoMessage() {}
 
 func (x *ReadOnHandle) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[38]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3610,7 +3737,7 @@ func (x *ReadOnHandle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOnHandle.ProtoReflect.Descriptor instead.
 func (*ReadOnHandle) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{38}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ReadOnHandle) GetHandle() uint64 {
@@ -3714,7 +3841,7 @@ type GetSequencer struct {
 
 func (x *GetSequencer) Reset() {
 	*x = GetSequencer{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[39]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3726,7 +3853,7 @@ func (x *GetSequencer) String() string {
 func (*GetSequencer) ProtoMessage() {}
 
 func (x *GetSequencer) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[39]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3739,7 +3866,7 @@ func (x *GetSequencer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSequencer.ProtoReflect.Descriptor instead.
 func (*GetSequencer) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{39}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{40}
 }
 
 type SetAcl struct {
@@ -3753,7 +3880,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[40]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3765,7 +3892,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[40]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3778,7 +3905,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{40}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetAcl) GetPath() string {
@@ -3813,7 +3940,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[41]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3825,7 +3952,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[41]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3838,7 +3965,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{41}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SetQuota) GetPath() string {
@@ -3871,7 +3998,7 @@ type GetQuota struct {
 
 func (x *GetQuota) Reset() {
 	*x = GetQuota{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[42]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3883,7 +4010,7 @@ func (x *GetQuota) String() string {
 func (*GetQuota) ProtoMessage() {}
 
 func (x *GetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[42]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3896,7 +4023,7 @@ func (x *GetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQuota.ProtoReflect.Descriptor instead.
 func (*GetQuota) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{42}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetQuota) GetPath() string {
@@ -3915,7 +4042,7 @@ type DeclareCache struct {
 
 func (x *DeclareCache) Reset() {
 	*x = DeclareCache{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[43]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3927,7 +4054,7 @@ func (x *DeclareCache) String() string {
 func (*DeclareCache) ProtoMessage() {}
 
 func (x *DeclareCache) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[43]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3940,7 +4067,7 @@ func (x *DeclareCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareCache.ProtoReflect.Descriptor instead.
 func (*DeclareCache) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{43}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DeclareCache) GetPath() string {
@@ -3959,7 +4086,7 @@ type DeleteTree struct {
 
 func (x *DeleteTree) Reset() {
 	*x = DeleteTree{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[44]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3971,7 +4098,7 @@ func (x *DeleteTree) String() string {
 func (*DeleteTree) ProtoMessage() {}
 
 func (x *DeleteTree) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[44]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3984,7 +4111,7 @@ func (x *DeleteTree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTree.ProtoReflect.Descriptor instead.
 func (*DeleteTree) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{44}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DeleteTree) GetPath() string {
@@ -4005,7 +4132,7 @@ type Txn struct {
 
 func (x *Txn) Reset() {
 	*x = Txn{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[45]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4017,7 +4144,7 @@ func (x *Txn) String() string {
 func (*Txn) ProtoMessage() {}
 
 func (x *Txn) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[45]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4030,7 +4157,7 @@ func (x *Txn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Txn.ProtoReflect.Descriptor instead.
 func (*Txn) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{45}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Txn) GetGuards() []*Guard {
@@ -4070,7 +4197,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[46]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4082,7 +4209,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[46]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4095,7 +4222,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{46}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Guard) GetGuard() isGuard_Guard {
@@ -4194,7 +4321,7 @@ type GenerationIs struct {
 
 func (x *GenerationIs) Reset() {
 	*x = GenerationIs{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[47]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4206,7 +4333,7 @@ func (x *GenerationIs) String() string {
 func (*GenerationIs) ProtoMessage() {}
 
 func (x *GenerationIs) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[47]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4219,7 +4346,7 @@ func (x *GenerationIs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GenerationIs.ProtoReflect.Descriptor instead.
 func (*GenerationIs) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{47}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GenerationIs) GetPath() string {
@@ -4247,7 +4374,7 @@ type CounterCompares struct {
 
 func (x *CounterCompares) Reset() {
 	*x = CounterCompares{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[48]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4259,7 +4386,7 @@ func (x *CounterCompares) String() string {
 func (*CounterCompares) ProtoMessage() {}
 
 func (x *CounterCompares) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[48]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4272,7 +4399,7 @@ func (x *CounterCompares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterCompares.ProtoReflect.Descriptor instead.
 func (*CounterCompares) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{48}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CounterCompares) GetPath() string {
@@ -4314,7 +4441,7 @@ type TxnOperation struct {
 
 func (x *TxnOperation) Reset() {
 	*x = TxnOperation{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[49]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4326,7 +4453,7 @@ func (x *TxnOperation) String() string {
 func (*TxnOperation) ProtoMessage() {}
 
 func (x *TxnOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[49]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4339,7 +4466,7 @@ func (x *TxnOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnOperation.ProtoReflect.Descriptor instead.
 func (*TxnOperation) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{49}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *TxnOperation) GetOperation() isTxnOperation_Operation {
@@ -4470,7 +4597,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[50]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4482,7 +4609,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[50]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4495,7 +4622,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{50}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListLocks) GetBelow() string {
@@ -4536,7 +4663,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[51]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4548,7 +4675,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[51]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4561,7 +4688,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{51}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListSessions) GetAfter() uint64 {
@@ -4605,7 +4732,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[52]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4617,7 +4744,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[52]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4630,7 +4757,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{52}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Outcome) GetOutcome() isOutcome_Outcome {
@@ -4892,7 +5019,7 @@ type Done struct {
 
 func (x *Done) Reset() {
 	*x = Done{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[53]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4904,7 +5031,7 @@ func (x *Done) String() string {
 func (*Done) ProtoMessage() {}
 
 func (x *Done) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[53]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4917,7 +5044,7 @@ func (x *Done) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Done.ProtoReflect.Descriptor instead.
 func (*Done) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{53}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{54}
 }
 
 type NodeOpened struct {
@@ -4926,13 +5053,14 @@ type NodeOpened struct {
 	Instance       uint64                 `protobuf:"varint,2,opt,name=instance,proto3" json:"instance,omitempty"`
 	Created        bool                   `protobuf:"varint,3,opt,name=created,proto3" json:"created,omitempty"`
 	LockGeneration uint64                 `protobuf:"varint,4,opt,name=lock_generation,json=lockGeneration,proto3" json:"lock_generation,omitempty"`
+	HasMoved       bool                   `protobuf:"varint,5,opt,name=has_moved,json=hasMoved,proto3" json:"has_moved,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeOpened) Reset() {
 	*x = NodeOpened{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[54]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4944,7 +5072,7 @@ func (x *NodeOpened) String() string {
 func (*NodeOpened) ProtoMessage() {}
 
 func (x *NodeOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[54]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4957,7 +5085,7 @@ func (x *NodeOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeOpened.ProtoReflect.Descriptor instead.
 func (*NodeOpened) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{54}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *NodeOpened) GetHandle() uint64 {
@@ -4988,6 +5116,13 @@ func (x *NodeOpened) GetLockGeneration() uint64 {
 	return 0
 }
 
+func (x *NodeOpened) GetHasMoved() bool {
+	if x != nil {
+		return x.HasMoved
+	}
+	return false
+}
+
 type LockState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	State         *HandleState           `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
@@ -4998,7 +5133,7 @@ type LockState struct {
 
 func (x *LockState) Reset() {
 	*x = LockState{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[55]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5010,7 +5145,7 @@ func (x *LockState) String() string {
 func (*LockState) ProtoMessage() {}
 
 func (x *LockState) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[55]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5023,7 +5158,7 @@ func (x *LockState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockState.ProtoReflect.Descriptor instead.
 func (*LockState) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{55}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *LockState) GetState() *HandleState {
@@ -5050,7 +5185,7 @@ type TxnDone struct {
 
 func (x *TxnDone) Reset() {
 	*x = TxnDone{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[56]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5062,7 +5197,7 @@ func (x *TxnDone) String() string {
 func (*TxnDone) ProtoMessage() {}
 
 func (x *TxnDone) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[56]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5075,7 +5210,7 @@ func (x *TxnDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnDone.ProtoReflect.Descriptor instead.
 func (*TxnDone) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{56}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *TxnDone) GetHeld() bool {
@@ -5102,7 +5237,7 @@ type AclSet struct {
 
 func (x *AclSet) Reset() {
 	*x = AclSet{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[57]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5114,7 +5249,7 @@ func (x *AclSet) String() string {
 func (*AclSet) ProtoMessage() {}
 
 func (x *AclSet) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[57]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5127,7 +5262,7 @@ func (x *AclSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AclSet.ProtoReflect.Descriptor instead.
 func (*AclSet) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{57}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AclSet) GetGeneration() uint64 {
@@ -5148,13 +5283,14 @@ type LockPage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Locks         []*LockInfo            `protobuf:"bytes,1,rep,name=locks,proto3" json:"locks,omitempty"`
 	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	Withheld      []*WithheldLocks       `protobuf:"bytes,3,rep,name=withheld,proto3" json:"withheld,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LockPage) Reset() {
 	*x = LockPage{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[58]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5166,7 +5302,7 @@ func (x *LockPage) String() string {
 func (*LockPage) ProtoMessage() {}
 
 func (x *LockPage) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[58]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5179,7 +5315,7 @@ func (x *LockPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockPage.ProtoReflect.Descriptor instead.
 func (*LockPage) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{58}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *LockPage) GetLocks() []*LockInfo {
@@ -5196,6 +5332,81 @@ func (x *LockPage) GetMore() bool {
 	return false
 }
 
+func (x *LockPage) GetWithheld() []*WithheldLocks {
+	if x != nil {
+		return x.Withheld
+	}
+	return nil
+}
+
+type WithheldLocks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Scope         []byte                 `protobuf:"bytes,1,opt,name=scope,proto3" json:"scope,omitempty"`
+	Keys          bool                   `protobuf:"varint,2,opt,name=keys,proto3" json:"keys,omitempty"`
+	Embargo       *Embargo               `protobuf:"bytes,3,opt,name=embargo,proto3" json:"embargo,omitempty"`
+	Message       string                 `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WithheldLocks) Reset() {
+	*x = WithheldLocks{}
+	mi := &file_bramah_v1_bramah_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WithheldLocks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WithheldLocks) ProtoMessage() {}
+
+func (x *WithheldLocks) ProtoReflect() protoreflect.Message {
+	mi := &file_bramah_v1_bramah_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WithheldLocks.ProtoReflect.Descriptor instead.
+func (*WithheldLocks) Descriptor() ([]byte, []int) {
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *WithheldLocks) GetScope() []byte {
+	if x != nil {
+		return x.Scope
+	}
+	return nil
+}
+
+func (x *WithheldLocks) GetKeys() bool {
+	if x != nil {
+		return x.Keys
+	}
+	return false
+}
+
+func (x *WithheldLocks) GetEmbargo() *Embargo {
+	if x != nil {
+		return x.Embargo
+	}
+	return nil
+}
+
+func (x *WithheldLocks) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
 type LockInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -5206,13 +5417,15 @@ type LockInfo struct {
 	HolderCount   uint64                 `protobuf:"varint,6,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
 	WaiterCount   uint64                 `protobuf:"varint,7,opt,name=waiter_count,json=waiterCount,proto3" json:"waiter_count,omitempty"`
 	DelayLeftMs   uint64                 `protobuf:"varint,8,opt,name=delay_left_ms,json=delayLeftMs,proto3" json:"delay_left_ms,omitempty"`
+	Withheld      string                 `protobuf:"bytes,9,opt,name=withheld,proto3" json:"withheld,omitempty"`
+	HasMoved      bool                   `protobuf:"varint,10,opt,name=has_moved,json=hasMoved,proto3" json:"has_moved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LockInfo) Reset() {
 	*x = LockInfo{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[59]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5224,7 +5437,7 @@ func (x *LockInfo) String() string {
 func (*LockInfo) ProtoMessage() {}
 
 func (x *LockInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[59]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5237,7 +5450,7 @@ func (x *LockInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockInfo.ProtoReflect.Descriptor instead.
 func (*LockInfo) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{59}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *LockInfo) GetPath() string {
@@ -5296,6 +5509,20 @@ func (x *LockInfo) GetDelayLeftMs() uint64 {
 	return 0
 }
 
+func (x *LockInfo) GetWithheld() string {
+	if x != nil {
+		return x.Withheld
+	}
+	return ""
+}
+
+func (x *LockInfo) GetHasMoved() bool {
+	if x != nil {
+		return x.HasMoved
+	}
+	return false
+}
+
 type LockParty struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -5310,7 +5537,7 @@ type LockParty struct {
 
 func (x *LockParty) Reset() {
 	*x = LockParty{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[60]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5322,7 +5549,7 @@ func (x *LockParty) String() string {
 func (*LockParty) ProtoMessage() {}
 
 func (x *LockParty) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[60]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5335,7 +5562,7 @@ func (x *LockParty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockParty.ProtoReflect.Descriptor instead.
 func (*LockParty) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{60}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *LockParty) GetSession() uint64 {
@@ -5390,7 +5617,7 @@ type SessionPage struct {
 
 func (x *SessionPage) Reset() {
 	*x = SessionPage{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[61]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5402,7 +5629,7 @@ func (x *SessionPage) String() string {
 func (*SessionPage) ProtoMessage() {}
 
 func (x *SessionPage) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[61]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5415,7 +5642,7 @@ func (x *SessionPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionPage.ProtoReflect.Descriptor instead.
 func (*SessionPage) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{61}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SessionPage) GetSessions() []*SessionInfo {
@@ -5448,7 +5675,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[62]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5460,7 +5687,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[62]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5473,7 +5700,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{62}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SessionInfo) GetSession() uint64 {
@@ -5544,7 +5771,7 @@ type QuotaState struct {
 
 func (x *QuotaState) Reset() {
 	*x = QuotaState{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[63]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5556,7 +5783,7 @@ func (x *QuotaState) String() string {
 func (*QuotaState) ProtoMessage() {}
 
 func (x *QuotaState) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[63]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5569,7 +5796,7 @@ func (x *QuotaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaState.ProtoReflect.Descriptor instead.
 func (*QuotaState) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{63}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *QuotaState) GetNodes() uint64 {
@@ -5611,7 +5838,7 @@ type Written struct {
 
 func (x *Written) Reset() {
 	*x = Written{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[64]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5623,7 +5850,7 @@ func (x *Written) String() string {
 func (*Written) ProtoMessage() {}
 
 func (x *Written) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[64]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5636,7 +5863,7 @@ func (x *Written) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Written.ProtoReflect.Descriptor instead.
 func (*Written) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{64}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Written) GetGeneration() uint64 {
@@ -5669,7 +5896,7 @@ type Deleted struct {
 
 func (x *Deleted) Reset() {
 	*x = Deleted{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[65]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5681,7 +5908,7 @@ func (x *Deleted) String() string {
 func (*Deleted) ProtoMessage() {}
 
 func (x *Deleted) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[65]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5694,7 +5921,7 @@ func (x *Deleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deleted.ProtoReflect.Descriptor instead.
 func (*Deleted) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{65}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Deleted) GetRevision() uint64 {
@@ -5714,7 +5941,7 @@ type CounterValue struct {
 
 func (x *CounterValue) Reset() {
 	*x = CounterValue{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[66]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5726,7 +5953,7 @@ func (x *CounterValue) String() string {
 func (*CounterValue) ProtoMessage() {}
 
 func (x *CounterValue) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[66]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5739,7 +5966,7 @@ func (x *CounterValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterValue.ProtoReflect.Descriptor instead.
 func (*CounterValue) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{66}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CounterValue) GetValue() int64 {
@@ -5766,7 +5993,7 @@ type FileContents struct {
 
 func (x *FileContents) Reset() {
 	*x = FileContents{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[67]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5778,7 +6005,7 @@ func (x *FileContents) String() string {
 func (*FileContents) ProtoMessage() {}
 
 func (x *FileContents) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[67]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5791,7 +6018,7 @@ func (x *FileContents) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileContents.ProtoReflect.Descriptor instead.
 func (*FileContents) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{67}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *FileContents) GetContents() []byte {
@@ -5828,7 +6055,7 @@ type Stat struct {
 
 func (x *Stat) Reset() {
 	*x = Stat{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[68]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5840,7 +6067,7 @@ func (x *Stat) String() string {
 func (*Stat) ProtoMessage() {}
 
 func (x *Stat) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[68]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5853,7 +6080,7 @@ func (x *Stat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stat.ProtoReflect.Descriptor instead.
 func (*Stat) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{68}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Stat) GetKind() Kind {
@@ -5951,7 +6178,7 @@ type DirectoryPage struct {
 
 func (x *DirectoryPage) Reset() {
 	*x = DirectoryPage{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[69]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5963,7 +6190,7 @@ func (x *DirectoryPage) String() string {
 func (*DirectoryPage) ProtoMessage() {}
 
 func (x *DirectoryPage) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[69]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5976,7 +6203,7 @@ func (x *DirectoryPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryPage.ProtoReflect.Descriptor instead.
 func (*DirectoryPage) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{69}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DirectoryPage) GetEntries() []*DirectoryEntry {
@@ -6010,7 +6237,7 @@ type DirectoryEntry struct {
 
 func (x *DirectoryEntry) Reset() {
 	*x = DirectoryEntry{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[70]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6022,7 +6249,7 @@ func (x *DirectoryEntry) String() string {
 func (*DirectoryEntry) ProtoMessage() {}
 
 func (x *DirectoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[70]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6035,7 +6262,7 @@ func (x *DirectoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryEntry.ProtoReflect.Descriptor instead.
 func (*DirectoryEntry) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{70}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DirectoryEntry) GetName() string {
@@ -6068,7 +6295,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[71]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6080,7 +6307,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[71]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6093,7 +6320,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{71}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Failure) GetCode() Failure_Code {
@@ -6161,7 +6388,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[72]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6173,7 +6400,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[72]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6186,7 +6413,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{72}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *StatusRequest) GetDigest() bool {
@@ -6247,7 +6474,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[73]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6259,7 +6486,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[73]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6272,7 +6499,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{73}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *StatusReply) GetCell() string {
@@ -6594,7 +6821,7 @@ type PeerLink struct {
 
 func (x *PeerLink) Reset() {
 	*x = PeerLink{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[74]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6606,7 +6833,7 @@ func (x *PeerLink) String() string {
 func (*PeerLink) ProtoMessage() {}
 
 func (x *PeerLink) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[74]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6619,7 +6846,7 @@ func (x *PeerLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerLink.ProtoReflect.Descriptor instead.
 func (*PeerLink) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{74}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *PeerLink) GetReplica() uint64 {
@@ -6711,7 +6938,7 @@ type KeyspaceStatus struct {
 
 func (x *KeyspaceStatus) Reset() {
 	*x = KeyspaceStatus{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[75]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6723,7 +6950,7 @@ func (x *KeyspaceStatus) String() string {
 func (*KeyspaceStatus) ProtoMessage() {}
 
 func (x *KeyspaceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[75]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6736,7 +6963,7 @@ func (x *KeyspaceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyspaceStatus.ProtoReflect.Descriptor instead.
 func (*KeyspaceStatus) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{75}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *KeyspaceStatus) GetRevision() uint64 {
@@ -6831,7 +7058,7 @@ type EtcdMove struct {
 
 func (x *EtcdMove) Reset() {
 	*x = EtcdMove{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[76]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6843,7 +7070,7 @@ func (x *EtcdMove) String() string {
 func (*EtcdMove) ProtoMessage() {}
 
 func (x *EtcdMove) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[76]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6856,7 +7083,7 @@ func (x *EtcdMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdMove.ProtoReflect.Descriptor instead.
 func (*EtcdMove) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{76}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *EtcdMove) GetState() string {
@@ -6918,7 +7145,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[77]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6930,7 +7157,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[77]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6943,7 +7170,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{77}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Warning) GetAbout() string {
@@ -6974,7 +7201,7 @@ type ScheduledBackups struct {
 
 func (x *ScheduledBackups) Reset() {
 	*x = ScheduledBackups{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6986,7 +7213,7 @@ func (x *ScheduledBackups) String() string {
 func (*ScheduledBackups) ProtoMessage() {}
 
 func (x *ScheduledBackups) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6999,7 +7226,7 @@ func (x *ScheduledBackups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduledBackups.ProtoReflect.Descriptor instead.
 func (*ScheduledBackups) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{78}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ScheduledBackups) GetNewest() string {
@@ -7055,7 +7282,7 @@ type ElectionTimes struct {
 
 func (x *ElectionTimes) Reset() {
 	*x = ElectionTimes{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7067,7 +7294,7 @@ func (x *ElectionTimes) String() string {
 func (*ElectionTimes) ProtoMessage() {}
 
 func (x *ElectionTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7080,7 +7307,7 @@ func (x *ElectionTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectionTimes.ProtoReflect.Descriptor instead.
 func (*ElectionTimes) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{79}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ElectionTimes) GetHeartbeatUs() uint64 {
@@ -7115,7 +7342,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7127,7 +7354,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7140,7 +7367,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{80}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Traffic) GetWrites() []uint64 {
@@ -7184,7 +7411,7 @@ type ChangeMembersRequest struct {
 
 func (x *ChangeMembersRequest) Reset() {
 	*x = ChangeMembersRequest{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7196,7 +7423,7 @@ func (x *ChangeMembersRequest) String() string {
 func (*ChangeMembersRequest) ProtoMessage() {}
 
 func (x *ChangeMembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7209,7 +7436,7 @@ func (x *ChangeMembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembersRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembersRequest) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{81}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ChangeMembersRequest) GetDeadlineMs() uint32 {
@@ -7353,7 +7580,7 @@ type MemberAddresses struct {
 
 func (x *MemberAddresses) Reset() {
 	*x = MemberAddresses{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7365,7 +7592,7 @@ func (x *MemberAddresses) String() string {
 func (*MemberAddresses) ProtoMessage() {}
 
 func (x *MemberAddresses) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7378,7 +7605,7 @@ func (x *MemberAddresses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberAddresses.ProtoReflect.Descriptor instead.
 func (*MemberAddresses) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{82}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *MemberAddresses) GetReplica() uint64 {
@@ -7411,7 +7638,7 @@ type ReplicaNumbers struct {
 
 func (x *ReplicaNumbers) Reset() {
 	*x = ReplicaNumbers{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7423,7 +7650,7 @@ func (x *ReplicaNumbers) String() string {
 func (*ReplicaNumbers) ProtoMessage() {}
 
 func (x *ReplicaNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7436,7 +7663,7 @@ func (x *ReplicaNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNumbers.ProtoReflect.Descriptor instead.
 func (*ReplicaNumbers) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{83}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ReplicaNumbers) GetReplicas() []uint64 {
@@ -7456,7 +7683,7 @@ type ReplaceMember struct {
 
 func (x *ReplaceMember) Reset() {
 	*x = ReplaceMember{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7468,7 +7695,7 @@ func (x *ReplaceMember) String() string {
 func (*ReplaceMember) ProtoMessage() {}
 
 func (x *ReplaceMember) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7481,7 +7708,7 @@ func (x *ReplaceMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceMember.ProtoReflect.Descriptor instead.
 func (*ReplaceMember) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{84}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ReplaceMember) GetOld() uint64 {
@@ -7508,7 +7735,7 @@ type ChangeMembersReply struct {
 
 func (x *ChangeMembersReply) Reset() {
 	*x = ChangeMembersReply{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7520,7 +7747,7 @@ func (x *ChangeMembersReply) String() string {
 func (*ChangeMembersReply) ProtoMessage() {}
 
 func (x *ChangeMembersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7533,7 +7760,7 @@ func (x *ChangeMembersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembersReply.ProtoReflect.Descriptor instead.
 func (*ChangeMembersReply) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{85}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ChangeMembersReply) GetFailure() *Failure {
@@ -7622,14 +7849,15 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03gap\x18\x03 \x01(\bR\x03gap\x12,\n" +
 	"\afailure\x18\x04 \x01(\v2\x12.bramah.v1.FailureR\afailure\x12\x1b\n" +
-	"\twent_back\x18\x05 \x01(\bR\bwentBack\"\x94\x02\n" +
+	"\twent_back\x18\x05 \x01(\bR\bwentBack\"\xc2\x02\n" +
 	"\vHandleState\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\x04R\x06handle\x122\n" +
 	"\x05place\x18\x02 \x01(\x0e2\x1c.bramah.v1.HandleState.PlaceR\x05place\x12'\n" +
 	"\x0flock_generation\x18\x03 \x01(\x04R\x0elockGeneration\x12\x16\n" +
 	"\x06shared\x18\x04 \x01(\bR\x06shared\x12\x1d\n" +
 	"\n" +
-	"after_call\x18\x05 \x01(\x04R\tafterCall\"Y\n" +
+	"after_call\x18\x05 \x01(\x04R\tafterCall\x12,\n" +
+	"\aembargo\x18\x06 \x01(\v2\x12.bramah.v1.EmbargoR\aembargo\"Y\n" +
 	"\x05Place\x12\x15\n" +
 	"\x11PLACE_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05APART\x10\x01\x12\v\n" +
@@ -7637,7 +7865,21 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\aHOLDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06CLOSED\x10\x04\x12\b\n" +
-	"\x04LOST\x10\x05\"\x84\x02\n" +
+	"\x04LOST\x10\x05\"\xd5\x01\n" +
+	"\aEmbargo\x12.\n" +
+	"\x05cause\x18\x01 \x01(\x0e2\x18.bramah.v1.Embargo.CauseR\x05cause\x12\x1c\n" +
+	"\aleft_ms\x18\x02 \x01(\x04H\x00R\x06leftMs\x88\x01\x01\"p\n" +
+	"\x05Cause\x12\x15\n" +
+	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\v\n" +
+	"\aRESTORE\x10\x01\x12\r\n" +
+	"\tPROMOTION\x10\x02\x12\n" +
+	"\n" +
+	"\x06SWITCH\x10\x03\x12\v\n" +
+	"\aRESTART\x10\x04\x12\r\n" +
+	"\tFAIL_OVER\x10\x05\x12\f\n" +
+	"\bROLLBACK\x10\x06B\n" +
+	"\n" +
+	"\b_left_ms\"\x84\x02\n" +
 	"\vOpenSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x19\n" +
@@ -7931,13 +8173,14 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\bsessions\x18\x0f \x01(\v2\x16.bramah.v1.SessionPageH\x00R\bsessions\x12-\n" +
 	"\x05quota\x18\x10 \x01(\v2\x15.bramah.v1.QuotaStateH\x00R\x05quotaB\t\n" +
 	"\aoutcome\"\x06\n" +
-	"\x04Done\"\x83\x01\n" +
+	"\x04Done\"\xa0\x01\n" +
 	"\n" +
 	"NodeOpened\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\x04R\x06handle\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\x04R\binstance\x12\x18\n" +
 	"\acreated\x18\x03 \x01(\bR\acreated\x12'\n" +
-	"\x0flock_generation\x18\x04 \x01(\x04R\x0elockGeneration\"S\n" +
+	"\x0flock_generation\x18\x04 \x01(\x04R\x0elockGeneration\x12\x1b\n" +
+	"\thas_moved\x18\x05 \x01(\bR\bhasMoved\"S\n" +
 	"\tLockState\x12,\n" +
 	"\x05state\x18\x01 \x01(\v2\x16.bramah.v1.HandleStateR\x05state\x12\x18\n" +
 	"\awaiters\x18\x02 \x01(\x04R\awaiters\"M\n" +
@@ -7948,10 +8191,16 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"I\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\x7f\n" +
 	"\bLockPage\x12)\n" +
 	"\x05locks\x18\x01 \x03(\v2\x13.bramah.v1.LockInfoR\x05locks\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xa0\x02\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\x124\n" +
+	"\bwithheld\x18\x03 \x03(\v2\x18.bramah.v1.WithheldLocksR\bwithheld\"\x81\x01\n" +
+	"\rWithheldLocks\x12\x14\n" +
+	"\x05scope\x18\x01 \x01(\fR\x05scope\x12\x12\n" +
+	"\x04keys\x18\x02 \x01(\bR\x04keys\x12,\n" +
+	"\aembargo\x18\x03 \x01(\v2\x12.bramah.v1.EmbargoR\aembargo\x12\x18\n" +
+	"\amessage\x18\x04 \x01(\tR\amessage\"\xd9\x02\n" +
 	"\bLockInfo\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
 	"\x06shared\x18\x02 \x01(\bR\x06shared\x12\x1e\n" +
@@ -7962,7 +8211,10 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\awaiters\x18\x05 \x03(\v2\x14.bramah.v1.LockPartyR\awaiters\x12!\n" +
 	"\fholder_count\x18\x06 \x01(\x04R\vholderCount\x12!\n" +
 	"\fwaiter_count\x18\a \x01(\x04R\vwaiterCount\x12\"\n" +
-	"\rdelay_left_ms\x18\b \x01(\x04R\vdelayLeftMs\"\xa2\x01\n" +
+	"\rdelay_left_ms\x18\b \x01(\x04R\vdelayLeftMs\x12\x1a\n" +
+	"\bwithheld\x18\t \x01(\tR\bwithheld\x12\x1b\n" +
+	"\thas_moved\x18\n" +
+	" \x01(\bR\bhasMoved\"\xa2\x01\n" +
 	"\tLockParty\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06handle\x18\x02 \x01(\x04R\x06handle\x12\x16\n" +
@@ -8026,7 +8278,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\"I\n" +
 	"\x0eDirectoryEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
-	"\x04stat\x18\x02 \x01(\v2\x0f.bramah.v1.StatR\x04stat\"\x9b\b\n" +
+	"\x04stat\x18\x02 \x01(\v2\x0f.bramah.v1.StatR\x04stat\"\xc3\b\n" +
 	"\aFailure\x12+\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x17.bramah.v1.Failure.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12+\n" +
@@ -8068,14 +8320,16 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x11SEQUENCER_INVALID\x10\x19\x12\f\n" +
 	"\bTOO_MANY\x10\x1a\x12\x12\n" +
 	"\x0eQUOTA_EXCEEDED\x10\x1b\x12\x11\n" +
-	"\rREVISION_GONE\x10\x1c\"n\n" +
+	"\rREVISION_GONE\x10\x1c\"\x95\x01\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
 	"WRONG_CELL\x10\x01\x12\x11\n" +
 	"\rTOKEN_REVOKED\x10\x02\x12\x14\n" +
 	"\x10MIRROR_OVERTAKEN\x10\x03\x12\x13\n" +
-	"\x0fSESSION_REVOKED\x10\x04B\x15\n" +
+	"\x0fSESSION_REVOKED\x10\x04\x12\x11\n" +
+	"\rLOCK_WITHHELD\x10\x05\x12\x12\n" +
+	"\x0eTREE_TOO_LARGE\x10\x06B\x15\n" +
 	"\x13_current_generationB\x10\n" +
 	"\x0e_current_valueB\a\n" +
 	"\x05_part\"'\n" +
@@ -8234,244 +8488,251 @@ func file_bramah_v1_bramah_proto_rawDescGZIP() []byte {
 	return file_bramah_v1_bramah_proto_rawDescData
 }
 
-var file_bramah_v1_bramah_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_bramah_v1_bramah_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
+var file_bramah_v1_bramah_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
+var file_bramah_v1_bramah_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
 var file_bramah_v1_bramah_proto_goTypes = []any{
 	(Kind)(0),                       // 0: bramah.v1.Kind
 	(Event_Kind)(0),                 // 1: bramah.v1.Event.Kind
 	(HandleState_Place)(0),          // 2: bramah.v1.HandleState.Place
-	(CounterCompares_Comparison)(0), // 3: bramah.v1.CounterCompares.Comparison
-	(Failure_Code)(0),               // 4: bramah.v1.Failure.Code
-	(Failure_Reason)(0),             // 5: bramah.v1.Failure.Reason
-	(*SessionRequest)(nil),          // 6: bramah.v1.SessionRequest
-	(*CacheRequest)(nil),            // 7: bramah.v1.CacheRequest
-	(*CacheReply)(nil),              // 8: bramah.v1.CacheReply
-	(*Watch)(nil),                   // 9: bramah.v1.Watch
-	(*Event)(nil),                   // 10: bramah.v1.Event
-	(*WatchState)(nil),              // 11: bramah.v1.WatchState
-	(*HandleState)(nil),             // 12: bramah.v1.HandleState
-	(*OpenSession)(nil),             // 13: bramah.v1.OpenSession
-	(*SessionCall)(nil),             // 14: bramah.v1.SessionCall
-	(*SessionReply)(nil),            // 15: bramah.v1.SessionReply
-	(*Opened)(nil),                  // 16: bramah.v1.Opened
-	(*Leader)(nil),                  // 17: bramah.v1.Leader
-	(*Member)(nil),                  // 18: bramah.v1.Member
-	(*Answer)(nil),                  // 19: bramah.v1.Answer
-	(*CallRequest)(nil),             // 20: bramah.v1.CallRequest
-	(*CallReply)(nil),               // 21: bramah.v1.CallReply
-	(*Operation)(nil),               // 22: bramah.v1.Operation
-	(*SetContents)(nil),             // 23: bramah.v1.SetContents
-	(*CreateDirectory)(nil),         // 24: bramah.v1.CreateDirectory
-	(*Delete)(nil),                  // 25: bramah.v1.Delete
-	(*Increment)(nil),               // 26: bramah.v1.Increment
-	(*ResetCounter)(nil),            // 27: bramah.v1.ResetCounter
-	(*GetContents)(nil),             // 28: bramah.v1.GetContents
-	(*GetStat)(nil),                 // 29: bramah.v1.GetStat
-	(*GetCounter)(nil),              // 30: bramah.v1.GetCounter
-	(*ReadDirectory)(nil),           // 31: bramah.v1.ReadDirectory
-	(*Mode)(nil),                    // 32: bramah.v1.Mode
-	(*AclNames)(nil),                // 33: bramah.v1.AclNames
-	(*OpenNode)(nil),                // 34: bramah.v1.OpenNode
-	(*Creation)(nil),                // 35: bramah.v1.Creation
-	(*CloseHandles)(nil),            // 36: bramah.v1.CloseHandles
-	(*Acquire)(nil),                 // 37: bramah.v1.Acquire
-	(*CancelAcquire)(nil),           // 38: bramah.v1.CancelAcquire
-	(*Release)(nil),                 // 39: bramah.v1.Release
-	(*Sequencer)(nil),               // 40: bramah.v1.Sequencer
-	(*SetSequencer)(nil),            // 41: bramah.v1.SetSequencer
-	(*CheckSequencer)(nil),          // 42: bramah.v1.CheckSequencer
-	(*OnHandle)(nil),                // 43: bramah.v1.OnHandle
-	(*ReadOnHandle)(nil),            // 44: bramah.v1.ReadOnHandle
-	(*GetSequencer)(nil),            // 45: bramah.v1.GetSequencer
-	(*SetAcl)(nil),                  // 46: bramah.v1.SetAcl
-	(*SetQuota)(nil),                // 47: bramah.v1.SetQuota
-	(*GetQuota)(nil),                // 48: bramah.v1.GetQuota
-	(*DeclareCache)(nil),            // 49: bramah.v1.DeclareCache
-	(*DeleteTree)(nil),              // 50: bramah.v1.DeleteTree
-	(*Txn)(nil),                     // 51: bramah.v1.Txn
-	(*Guard)(nil),                   // 52: bramah.v1.Guard
-	(*GenerationIs)(nil),            // 53: bramah.v1.GenerationIs
-	(*CounterCompares)(nil),         // 54: bramah.v1.CounterCompares
-	(*TxnOperation)(nil),            // 55: bramah.v1.TxnOperation
-	(*ListLocks)(nil),               // 56: bramah.v1.ListLocks
-	(*ListSessions)(nil),            // 57: bramah.v1.ListSessions
-	(*Outcome)(nil),                 // 58: bramah.v1.Outcome
-	(*Done)(nil),                    // 59: bramah.v1.Done
-	(*NodeOpened)(nil),              // 60: bramah.v1.NodeOpened
-	(*LockState)(nil),               // 61: bramah.v1.LockState
-	(*TxnDone)(nil),                 // 62: bramah.v1.TxnDone
-	(*AclSet)(nil),                  // 63: bramah.v1.AclSet
-	(*LockPage)(nil),                // 64: bramah.v1.LockPage
-	(*LockInfo)(nil),                // 65: bramah.v1.LockInfo
-	(*LockParty)(nil),               // 66: bramah.v1.LockParty
-	(*SessionPage)(nil),             // 67: bramah.v1.SessionPage
-	(*SessionInfo)(nil),             // 68: bramah.v1.SessionInfo
-	(*QuotaState)(nil),              // 69: bramah.v1.QuotaState
-	(*Written)(nil),                 // 70: bramah.v1.Written
-	(*Deleted)(nil),                 // 71: bramah.v1.Deleted
-	(*CounterValue)(nil),            // 72: bramah.v1.CounterValue
-	(*FileContents)(nil),            // 73: bramah.v1.FileContents
-	(*Stat)(nil),                    // 74: bramah.v1.Stat
-	(*DirectoryPage)(nil),           // 75: bramah.v1.DirectoryPage
-	(*DirectoryEntry)(nil),          // 76: bramah.v1.DirectoryEntry
-	(*Failure)(nil),                 // 77: bramah.v1.Failure
-	(*StatusRequest)(nil),           // 78: bramah.v1.StatusRequest
-	(*StatusReply)(nil),             // 79: bramah.v1.StatusReply
-	(*PeerLink)(nil),                // 80: bramah.v1.PeerLink
-	(*KeyspaceStatus)(nil),          // 81: bramah.v1.KeyspaceStatus
-	(*EtcdMove)(nil),                // 82: bramah.v1.EtcdMove
-	(*Warning)(nil),                 // 83: bramah.v1.Warning
-	(*ScheduledBackups)(nil),        // 84: bramah.v1.ScheduledBackups
-	(*ElectionTimes)(nil),           // 85: bramah.v1.ElectionTimes
-	(*Traffic)(nil),                 // 86: bramah.v1.Traffic
-	(*ChangeMembersRequest)(nil),    // 87: bramah.v1.ChangeMembersRequest
-	(*MemberAddresses)(nil),         // 88: bramah.v1.MemberAddresses
-	(*ReplicaNumbers)(nil),          // 89: bramah.v1.ReplicaNumbers
-	(*ReplaceMember)(nil),           // 90: bramah.v1.ReplaceMember
-	(*ChangeMembersReply)(nil),      // 91: bramah.v1.ChangeMembersReply
+	(Embargo_Cause)(0),              // 3: bramah.v1.Embargo.Cause
+	(CounterCompares_Comparison)(0), // 4: bramah.v1.CounterCompares.Comparison
+	(Failure_Code)(0),               // 5: bramah.v1.Failure.Code
+	(Failure_Reason)(0),             // 6: bramah.v1.Failure.Reason
+	(*SessionRequest)(nil),          // 7: bramah.v1.SessionRequest
+	(*CacheRequest)(nil),            // 8: bramah.v1.CacheRequest
+	(*CacheReply)(nil),              // 9: bramah.v1.CacheReply
+	(*Watch)(nil),                   // 10: bramah.v1.Watch
+	(*Event)(nil),                   // 11: bramah.v1.Event
+	(*WatchState)(nil),              // 12: bramah.v1.WatchState
+	(*HandleState)(nil),             // 13: bramah.v1.HandleState
+	(*Embargo)(nil),                 // 14: bramah.v1.Embargo
+	(*OpenSession)(nil),             // 15: bramah.v1.OpenSession
+	(*SessionCall)(nil),             // 16: bramah.v1.SessionCall
+	(*SessionReply)(nil),            // 17: bramah.v1.SessionReply
+	(*Opened)(nil),                  // 18: bramah.v1.Opened
+	(*Leader)(nil),                  // 19: bramah.v1.Leader
+	(*Member)(nil),                  // 20: bramah.v1.Member
+	(*Answer)(nil),                  // 21: bramah.v1.Answer
+	(*CallRequest)(nil),             // 22: bramah.v1.CallRequest
+	(*CallReply)(nil),               // 23: bramah.v1.CallReply
+	(*Operation)(nil),               // 24: bramah.v1.Operation
+	(*SetContents)(nil),             // 25: bramah.v1.SetContents
+	(*CreateDirectory)(nil),         // 26: bramah.v1.CreateDirectory
+	(*Delete)(nil),                  // 27: bramah.v1.Delete
+	(*Increment)(nil),               // 28: bramah.v1.Increment
+	(*ResetCounter)(nil),            // 29: bramah.v1.ResetCounter
+	(*GetContents)(nil),             // 30: bramah.v1.GetContents
+	(*GetStat)(nil),                 // 31: bramah.v1.GetStat
+	(*GetCounter)(nil),              // 32: bramah.v1.GetCounter
+	(*ReadDirectory)(nil),           // 33: bramah.v1.ReadDirectory
+	(*Mode)(nil),                    // 34: bramah.v1.Mode
+	(*AclNames)(nil),                // 35: bramah.v1.AclNames
+	(*OpenNode)(nil),                // 36: bramah.v1.OpenNode
+	(*Creation)(nil),                // 37: bramah.v1.Creation
+	(*CloseHandles)(nil),            // 38: bramah.v1.CloseHandles
+	(*Acquire)(nil),                 // 39: bramah.v1.Acquire
+	(*CancelAcquire)(nil),           // 40: bramah.v1.CancelAcquire
+	(*Release)(nil),                 // 41: bramah.v1.Release
+	(*Sequencer)(nil),               // 42: bramah.v1.Sequencer
+	(*SetSequencer)(nil),            // 43: bramah.v1.SetSequencer
+	(*CheckSequencer)(nil),          // 44: bramah.v1.CheckSequencer
+	(*OnHandle)(nil),                // 45: bramah.v1.OnHandle
+	(*ReadOnHandle)(nil),            // 46: bramah.v1.ReadOnHandle
+	(*GetSequencer)(nil),            // 47: bramah.v1.GetSequencer
+	(*SetAcl)(nil),                  // 48: bramah.v1.SetAcl
+	(*SetQuota)(nil),                // 49: bramah.v1.SetQuota
+	(*GetQuota)(nil),                // 50: bramah.v1.GetQuota
+	(*DeclareCache)(nil),            // 51: bramah.v1.DeclareCache
+	(*DeleteTree)(nil),              // 52: bramah.v1.DeleteTree
+	(*Txn)(nil),                     // 53: bramah.v1.Txn
+	(*Guard)(nil),                   // 54: bramah.v1.Guard
+	(*GenerationIs)(nil),            // 55: bramah.v1.GenerationIs
+	(*CounterCompares)(nil),         // 56: bramah.v1.CounterCompares
+	(*TxnOperation)(nil),            // 57: bramah.v1.TxnOperation
+	(*ListLocks)(nil),               // 58: bramah.v1.ListLocks
+	(*ListSessions)(nil),            // 59: bramah.v1.ListSessions
+	(*Outcome)(nil),                 // 60: bramah.v1.Outcome
+	(*Done)(nil),                    // 61: bramah.v1.Done
+	(*NodeOpened)(nil),              // 62: bramah.v1.NodeOpened
+	(*LockState)(nil),               // 63: bramah.v1.LockState
+	(*TxnDone)(nil),                 // 64: bramah.v1.TxnDone
+	(*AclSet)(nil),                  // 65: bramah.v1.AclSet
+	(*LockPage)(nil),                // 66: bramah.v1.LockPage
+	(*WithheldLocks)(nil),           // 67: bramah.v1.WithheldLocks
+	(*LockInfo)(nil),                // 68: bramah.v1.LockInfo
+	(*LockParty)(nil),               // 69: bramah.v1.LockParty
+	(*SessionPage)(nil),             // 70: bramah.v1.SessionPage
+	(*SessionInfo)(nil),             // 71: bramah.v1.SessionInfo
+	(*QuotaState)(nil),              // 72: bramah.v1.QuotaState
+	(*Written)(nil),                 // 73: bramah.v1.Written
+	(*Deleted)(nil),                 // 74: bramah.v1.Deleted
+	(*CounterValue)(nil),            // 75: bramah.v1.CounterValue
+	(*FileContents)(nil),            // 76: bramah.v1.FileContents
+	(*Stat)(nil),                    // 77: bramah.v1.Stat
+	(*DirectoryPage)(nil),           // 78: bramah.v1.DirectoryPage
+	(*DirectoryEntry)(nil),          // 79: bramah.v1.DirectoryEntry
+	(*Failure)(nil),                 // 80: bramah.v1.Failure
+	(*StatusRequest)(nil),           // 81: bramah.v1.StatusRequest
+	(*StatusReply)(nil),             // 82: bramah.v1.StatusReply
+	(*PeerLink)(nil),                // 83: bramah.v1.PeerLink
+	(*KeyspaceStatus)(nil),          // 84: bramah.v1.KeyspaceStatus
+	(*EtcdMove)(nil),                // 85: bramah.v1.EtcdMove
+	(*Warning)(nil),                 // 86: bramah.v1.Warning
+	(*ScheduledBackups)(nil),        // 87: bramah.v1.ScheduledBackups
+	(*ElectionTimes)(nil),           // 88: bramah.v1.ElectionTimes
+	(*Traffic)(nil),                 // 89: bramah.v1.Traffic
+	(*ChangeMembersRequest)(nil),    // 90: bramah.v1.ChangeMembersRequest
+	(*MemberAddresses)(nil),         // 91: bramah.v1.MemberAddresses
+	(*ReplicaNumbers)(nil),          // 92: bramah.v1.ReplicaNumbers
+	(*ReplaceMember)(nil),           // 93: bramah.v1.ReplaceMember
+	(*ChangeMembersReply)(nil),      // 94: bramah.v1.ChangeMembersReply
 }
 var file_bramah_v1_bramah_proto_depIdxs = []int32{
-	13,  // 0: bramah.v1.SessionRequest.open:type_name -> bramah.v1.OpenSession
-	14,  // 1: bramah.v1.SessionRequest.calls:type_name -> bramah.v1.SessionCall
-	9,   // 2: bramah.v1.SessionRequest.watches:type_name -> bramah.v1.Watch
-	7,   // 3: bramah.v1.SessionRequest.cache:type_name -> bramah.v1.CacheRequest
+	15,  // 0: bramah.v1.SessionRequest.open:type_name -> bramah.v1.OpenSession
+	16,  // 1: bramah.v1.SessionRequest.calls:type_name -> bramah.v1.SessionCall
+	10,  // 2: bramah.v1.SessionRequest.watches:type_name -> bramah.v1.Watch
+	8,   // 3: bramah.v1.SessionRequest.cache:type_name -> bramah.v1.CacheRequest
 	1,   // 4: bramah.v1.Watch.kinds:type_name -> bramah.v1.Event.Kind
 	1,   // 5: bramah.v1.Event.kind:type_name -> bramah.v1.Event.Kind
 	0,   // 6: bramah.v1.Event.node:type_name -> bramah.v1.Kind
-	77,  // 7: bramah.v1.WatchState.failure:type_name -> bramah.v1.Failure
+	80,  // 7: bramah.v1.WatchState.failure:type_name -> bramah.v1.Failure
 	2,   // 8: bramah.v1.HandleState.place:type_name -> bramah.v1.HandleState.Place
-	22,  // 9: bramah.v1.SessionCall.operation:type_name -> bramah.v1.Operation
-	16,  // 10: bramah.v1.SessionReply.opened:type_name -> bramah.v1.Opened
-	19,  // 11: bramah.v1.SessionReply.answers:type_name -> bramah.v1.Answer
-	77,  // 12: bramah.v1.SessionReply.ended:type_name -> bramah.v1.Failure
-	17,  // 13: bramah.v1.SessionReply.leader:type_name -> bramah.v1.Leader
-	18,  // 14: bramah.v1.SessionReply.members:type_name -> bramah.v1.Member
-	10,  // 15: bramah.v1.SessionReply.events:type_name -> bramah.v1.Event
-	11,  // 16: bramah.v1.SessionReply.watches:type_name -> bramah.v1.WatchState
-	12,  // 17: bramah.v1.SessionReply.handles:type_name -> bramah.v1.HandleState
-	8,   // 18: bramah.v1.SessionReply.cache:type_name -> bramah.v1.CacheReply
-	18,  // 19: bramah.v1.Opened.members:type_name -> bramah.v1.Member
-	58,  // 20: bramah.v1.Answer.outcome:type_name -> bramah.v1.Outcome
-	22,  // 21: bramah.v1.CallRequest.operation:type_name -> bramah.v1.Operation
-	58,  // 22: bramah.v1.CallReply.outcome:type_name -> bramah.v1.Outcome
-	23,  // 23: bramah.v1.Operation.set_contents:type_name -> bramah.v1.SetContents
-	24,  // 24: bramah.v1.Operation.create_directory:type_name -> bramah.v1.CreateDirectory
-	25,  // 25: bramah.v1.Operation.delete:type_name -> bramah.v1.Delete
-	26,  // 26: bramah.v1.Operation.increment:type_name -> bramah.v1.Increment
-	27,  // 27: bramah.v1.Operation.reset_counter:type_name -> bramah.v1.ResetCounter
-	34,  // 28: bramah.v1.Operation.open_node:type_name -> bramah.v1.OpenNode
-	36,  // 29: bramah.v1.Operation.close_handles:type_name -> bramah.v1.CloseHandles
-	37,  // 30: bramah.v1.Operation.acquire:type_name -> bramah.v1.Acquire
-	38,  // 31: bramah.v1.Operation.cancel_acquire:type_name -> bramah.v1.CancelAcquire
-	39,  // 32: bramah.v1.Operation.release:type_name -> bramah.v1.Release
-	41,  // 33: bramah.v1.Operation.set_sequencer:type_name -> bramah.v1.SetSequencer
-	43,  // 34: bramah.v1.Operation.on_handle:type_name -> bramah.v1.OnHandle
-	46,  // 35: bramah.v1.Operation.set_acl:type_name -> bramah.v1.SetAcl
-	47,  // 36: bramah.v1.Operation.set_quota:type_name -> bramah.v1.SetQuota
-	50,  // 37: bramah.v1.Operation.delete_tree:type_name -> bramah.v1.DeleteTree
-	28,  // 38: bramah.v1.Operation.get_contents:type_name -> bramah.v1.GetContents
-	29,  // 39: bramah.v1.Operation.get_stat:type_name -> bramah.v1.GetStat
-	31,  // 40: bramah.v1.Operation.read_directory:type_name -> bramah.v1.ReadDirectory
-	30,  // 41: bramah.v1.Operation.get_counter:type_name -> bramah.v1.GetCounter
-	51,  // 42: bramah.v1.Operation.txn:type_name -> bramah.v1.Txn
-	44,  // 43: bramah.v1.Operation.read_on_handle:type_name -> bramah.v1.ReadOnHandle
-	42,  // 44: bramah.v1.Operation.check_sequencer:type_name -> bramah.v1.CheckSequencer
-	56,  // 45: bramah.v1.Operation.list_locks:type_name -> bramah.v1.ListLocks
-	57,  // 46: bramah.v1.Operation.list_sessions:type_name -> bramah.v1.ListSessions
-	48,  // 47: bramah.v1.Operation.get_quota:type_name -> bramah.v1.GetQuota
-	49,  // 48: bramah.v1.Operation.declare_cache:type_name -> bramah.v1.DeclareCache
-	32,  // 49: bramah.v1.OpenNode.mode:type_name -> bramah.v1.Mode
-	35,  // 50: bramah.v1.OpenNode.create:type_name -> bramah.v1.Creation
-	0,   // 51: bramah.v1.Creation.kind:type_name -> bramah.v1.Kind
-	33,  // 52: bramah.v1.Creation.acl:type_name -> bramah.v1.AclNames
-	40,  // 53: bramah.v1.SetSequencer.sequencer:type_name -> bramah.v1.Sequencer
-	40,  // 54: bramah.v1.CheckSequencer.sequencer:type_name -> bramah.v1.Sequencer
-	23,  // 55: bramah.v1.OnHandle.set_contents:type_name -> bramah.v1.SetContents
-	26,  // 56: bramah.v1.OnHandle.increment:type_name -> bramah.v1.Increment
-	27,  // 57: bramah.v1.OnHandle.reset_counter:type_name -> bramah.v1.ResetCounter
-	46,  // 58: bramah.v1.OnHandle.set_acl:type_name -> bramah.v1.SetAcl
-	25,  // 59: bramah.v1.OnHandle.delete:type_name -> bramah.v1.Delete
-	28,  // 60: bramah.v1.ReadOnHandle.contents:type_name -> bramah.v1.GetContents
-	29,  // 61: bramah.v1.ReadOnHandle.stat:type_name -> bramah.v1.GetStat
-	30,  // 62: bramah.v1.ReadOnHandle.counter:type_name -> bramah.v1.GetCounter
-	31,  // 63: bramah.v1.ReadOnHandle.directory:type_name -> bramah.v1.ReadDirectory
-	45,  // 64: bramah.v1.ReadOnHandle.sequencer:type_name -> bramah.v1.GetSequencer
-	33,  // 65: bramah.v1.SetAcl.names:type_name -> bramah.v1.AclNames
-	52,  // 66: bramah.v1.Txn.guards:type_name -> bramah.v1.Guard
-	55,  // 67: bramah.v1.Txn.then:type_name -> bramah.v1.TxnOperation
-	55,  // 68: bramah.v1.Txn.otherwise:type_name -> bramah.v1.TxnOperation
-	53,  // 69: bramah.v1.Guard.generation:type_name -> bramah.v1.GenerationIs
-	40,  // 70: bramah.v1.Guard.held:type_name -> bramah.v1.Sequencer
-	54,  // 71: bramah.v1.Guard.counter:type_name -> bramah.v1.CounterCompares
-	3,   // 72: bramah.v1.CounterCompares.comparison:type_name -> bramah.v1.CounterCompares.Comparison
-	23,  // 73: bramah.v1.TxnOperation.set_contents:type_name -> bramah.v1.SetContents
-	24,  // 74: bramah.v1.TxnOperation.create_directory:type_name -> bramah.v1.CreateDirectory
-	25,  // 75: bramah.v1.TxnOperation.delete:type_name -> bramah.v1.Delete
-	50,  // 76: bramah.v1.TxnOperation.delete_tree:type_name -> bramah.v1.DeleteTree
-	26,  // 77: bramah.v1.TxnOperation.increment:type_name -> bramah.v1.Increment
-	27,  // 78: bramah.v1.TxnOperation.reset_counter:type_name -> bramah.v1.ResetCounter
-	46,  // 79: bramah.v1.TxnOperation.set_acl:type_name -> bramah.v1.SetAcl
-	77,  // 80: bramah.v1.Outcome.failure:type_name -> bramah.v1.Failure
-	70,  // 81: bramah.v1.Outcome.written:type_name -> bramah.v1.Written
-	71,  // 82: bramah.v1.Outcome.deleted:type_name -> bramah.v1.Deleted
-	72,  // 83: bramah.v1.Outcome.counter:type_name -> bramah.v1.CounterValue
-	73,  // 84: bramah.v1.Outcome.contents:type_name -> bramah.v1.FileContents
-	74,  // 85: bramah.v1.Outcome.stat:type_name -> bramah.v1.Stat
-	75,  // 86: bramah.v1.Outcome.directory:type_name -> bramah.v1.DirectoryPage
-	59,  // 87: bramah.v1.Outcome.done:type_name -> bramah.v1.Done
-	60,  // 88: bramah.v1.Outcome.node_opened:type_name -> bramah.v1.NodeOpened
-	61,  // 89: bramah.v1.Outcome.lock:type_name -> bramah.v1.LockState
-	62,  // 90: bramah.v1.Outcome.txn:type_name -> bramah.v1.TxnDone
-	63,  // 91: bramah.v1.Outcome.acl_set:type_name -> bramah.v1.AclSet
-	40,  // 92: bramah.v1.Outcome.sequencer:type_name -> bramah.v1.Sequencer
-	64,  // 93: bramah.v1.Outcome.locks:type_name -> bramah.v1.LockPage
-	67,  // 94: bramah.v1.Outcome.sessions:type_name -> bramah.v1.SessionPage
-	69,  // 95: bramah.v1.Outcome.quota:type_name -> bramah.v1.QuotaState
-	12,  // 96: bramah.v1.LockState.state:type_name -> bramah.v1.HandleState
-	58,  // 97: bramah.v1.TxnDone.outcomes:type_name -> bramah.v1.Outcome
-	65,  // 98: bramah.v1.LockPage.locks:type_name -> bramah.v1.LockInfo
-	66,  // 99: bramah.v1.LockInfo.holders:type_name -> bramah.v1.LockParty
-	66,  // 100: bramah.v1.LockInfo.waiters:type_name -> bramah.v1.LockParty
-	68,  // 101: bramah.v1.SessionPage.sessions:type_name -> bramah.v1.SessionInfo
-	74,  // 102: bramah.v1.FileContents.stat:type_name -> bramah.v1.Stat
-	0,   // 103: bramah.v1.Stat.kind:type_name -> bramah.v1.Kind
-	33,  // 104: bramah.v1.Stat.acl:type_name -> bramah.v1.AclNames
-	76,  // 105: bramah.v1.DirectoryPage.entries:type_name -> bramah.v1.DirectoryEntry
-	74,  // 106: bramah.v1.DirectoryEntry.stat:type_name -> bramah.v1.Stat
-	4,   // 107: bramah.v1.Failure.code:type_name -> bramah.v1.Failure.Code
-	5,   // 108: bramah.v1.Failure.reason:type_name -> bramah.v1.Failure.Reason
-	17,  // 109: bramah.v1.StatusReply.leader:type_name -> bramah.v1.Leader
-	18,  // 110: bramah.v1.StatusReply.members:type_name -> bramah.v1.Member
-	83,  // 111: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
-	84,  // 112: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
-	85,  // 113: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
-	86,  // 114: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
-	81,  // 115: bramah.v1.StatusReply.keyspace:type_name -> bramah.v1.KeyspaceStatus
-	80,  // 116: bramah.v1.StatusReply.links:type_name -> bramah.v1.PeerLink
-	82,  // 117: bramah.v1.StatusReply.etcd_move:type_name -> bramah.v1.EtcdMove
-	88,  // 118: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
-	89,  // 119: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
-	89,  // 120: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
-	89,  // 121: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
-	90,  // 122: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
-	88,  // 123: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
-	89,  // 124: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
-	88,  // 125: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
-	77,  // 126: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
-	18,  // 127: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
-	6,   // 128: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
-	20,  // 129: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
-	78,  // 130: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
-	87,  // 131: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
-	15,  // 132: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
-	21,  // 133: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
-	79,  // 134: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
-	91,  // 135: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
-	132, // [132:136] is the sub-list for method output_type
-	128, // [128:132] is the sub-list for method input_type
-	128, // [128:128] is the sub-list for extension type_name
-	128, // [128:128] is the sub-list for extension extendee
-	0,   // [0:128] is the sub-list for field type_name
+	14,  // 9: bramah.v1.HandleState.embargo:type_name -> bramah.v1.Embargo
+	3,   // 10: bramah.v1.Embargo.cause:type_name -> bramah.v1.Embargo.Cause
+	24,  // 11: bramah.v1.SessionCall.operation:type_name -> bramah.v1.Operation
+	18,  // 12: bramah.v1.SessionReply.opened:type_name -> bramah.v1.Opened
+	21,  // 13: bramah.v1.SessionReply.answers:type_name -> bramah.v1.Answer
+	80,  // 14: bramah.v1.SessionReply.ended:type_name -> bramah.v1.Failure
+	19,  // 15: bramah.v1.SessionReply.leader:type_name -> bramah.v1.Leader
+	20,  // 16: bramah.v1.SessionReply.members:type_name -> bramah.v1.Member
+	11,  // 17: bramah.v1.SessionReply.events:type_name -> bramah.v1.Event
+	12,  // 18: bramah.v1.SessionReply.watches:type_name -> bramah.v1.WatchState
+	13,  // 19: bramah.v1.SessionReply.handles:type_name -> bramah.v1.HandleState
+	9,   // 20: bramah.v1.SessionReply.cache:type_name -> bramah.v1.CacheReply
+	20,  // 21: bramah.v1.Opened.members:type_name -> bramah.v1.Member
+	60,  // 22: bramah.v1.Answer.outcome:type_name -> bramah.v1.Outcome
+	24,  // 23: bramah.v1.CallRequest.operation:type_name -> bramah.v1.Operation
+	60,  // 24: bramah.v1.CallReply.outcome:type_name -> bramah.v1.Outcome
+	25,  // 25: bramah.v1.Operation.set_contents:type_name -> bramah.v1.SetContents
+	26,  // 26: bramah.v1.Operation.create_directory:type_name -> bramah.v1.CreateDirectory
+	27,  // 27: bramah.v1.Operation.delete:type_name -> bramah.v1.Delete
+	28,  // 28: bramah.v1.Operation.increment:type_name -> bramah.v1.Increment
+	29,  // 29: bramah.v1.Operation.reset_counter:type_name -> bramah.v1.ResetCounter
+	36,  // 30: bramah.v1.Operation.open_node:type_name -> bramah.v1.OpenNode
+	38,  // 31: bramah.v1.Operation.close_handles:type_name -> bramah.v1.CloseHandles
+	39,  // 32: bramah.v1.Operation.acquire:type_name -> bramah.v1.Acquire
+	40,  // 33: bramah.v1.Operation.cancel_acquire:type_name -> bramah.v1.CancelAcquire
+	41,  // 34: bramah.v1.Operation.release:type_name -> bramah.v1.Release
+	43,  // 35: bramah.v1.Operation.set_sequencer:type_name -> bramah.v1.SetSequencer
+	45,  // 36: bramah.v1.Operation.on_handle:type_name -> bramah.v1.OnHandle
+	48,  // 37: bramah.v1.Operation.set_acl:type_name -> bramah.v1.SetAcl
+	49,  // 38: bramah.v1.Operation.set_quota:type_name -> bramah.v1.SetQuota
+	52,  // 39: bramah.v1.Operation.delete_tree:type_name -> bramah.v1.DeleteTree
+	30,  // 40: bramah.v1.Operation.get_contents:type_name -> bramah.v1.GetContents
+	31,  // 41: bramah.v1.Operation.get_stat:type_name -> bramah.v1.GetStat
+	33,  // 42: bramah.v1.Operation.read_directory:type_name -> bramah.v1.ReadDirectory
+	32,  // 43: bramah.v1.Operation.get_counter:type_name -> bramah.v1.GetCounter
+	53,  // 44: bramah.v1.Operation.txn:type_name -> bramah.v1.Txn
+	46,  // 45: bramah.v1.Operation.read_on_handle:type_name -> bramah.v1.ReadOnHandle
+	44,  // 46: bramah.v1.Operation.check_sequencer:type_name -> bramah.v1.CheckSequencer
+	58,  // 47: bramah.v1.Operation.list_locks:type_name -> bramah.v1.ListLocks
+	59,  // 48: bramah.v1.Operation.list_sessions:type_name -> bramah.v1.ListSessions
+	50,  // 49: bramah.v1.Operation.get_quota:type_name -> bramah.v1.GetQuota
+	51,  // 50: bramah.v1.Operation.declare_cache:type_name -> bramah.v1.DeclareCache
+	34,  // 51: bramah.v1.OpenNode.mode:type_name -> bramah.v1.Mode
+	37,  // 52: bramah.v1.OpenNode.create:type_name -> bramah.v1.Creation
+	0,   // 53: bramah.v1.Creation.kind:type_name -> bramah.v1.Kind
+	35,  // 54: bramah.v1.Creation.acl:type_name -> bramah.v1.AclNames
+	42,  // 55: bramah.v1.SetSequencer.sequencer:type_name -> bramah.v1.Sequencer
+	42,  // 56: bramah.v1.CheckSequencer.sequencer:type_name -> bramah.v1.Sequencer
+	25,  // 57: bramah.v1.OnHandle.set_contents:type_name -> bramah.v1.SetContents
+	28,  // 58: bramah.v1.OnHandle.increment:type_name -> bramah.v1.Increment
+	29,  // 59: bramah.v1.OnHandle.reset_counter:type_name -> bramah.v1.ResetCounter
+	48,  // 60: bramah.v1.OnHandle.set_acl:type_name -> bramah.v1.SetAcl
+	27,  // 61: bramah.v1.OnHandle.delete:type_name -> bramah.v1.Delete
+	30,  // 62: bramah.v1.ReadOnHandle.contents:type_name -> bramah.v1.GetContents
+	31,  // 63: bramah.v1.ReadOnHandle.stat:type_name -> bramah.v1.GetStat
+	32,  // 64: bramah.v1.ReadOnHandle.counter:type_name -> bramah.v1.GetCounter
+	33,  // 65: bramah.v1.ReadOnHandle.directory:type_name -> bramah.v1.ReadDirectory
+	47,  // 66: bramah.v1.ReadOnHandle.sequencer:type_name -> bramah.v1.GetSequencer
+	35,  // 67: bramah.v1.SetAcl.names:type_name -> bramah.v1.AclNames
+	54,  // 68: bramah.v1.Txn.guards:type_name -> bramah.v1.Guard
+	57,  // 69: bramah.v1.Txn.then:type_name -> bramah.v1.TxnOperation
+	57,  // 70: bramah.v1.Txn.otherwise:type_name -> bramah.v1.TxnOperation
+	55,  // 71: bramah.v1.Guard.generation:type_name -> bramah.v1.GenerationIs
+	42,  // 72: bramah.v1.Guard.held:type_name -> bramah.v1.Sequencer
+	56,  // 73: bramah.v1.Guard.counter:type_name -> bramah.v1.CounterCompares
+	4,   // 74: bramah.v1.CounterCompares.comparison:type_name -> bramah.v1.CounterCompares.Comparison
+	25,  // 75: bramah.v1.TxnOperation.set_contents:type_name -> bramah.v1.SetContents
+	26,  // 76: bramah.v1.TxnOperation.create_directory:type_name -> bramah.v1.CreateDirectory
+	27,  // 77: bramah.v1.TxnOperation.delete:type_name -> bramah.v1.Delete
+	52,  // 78: bramah.v1.TxnOperation.delete_tree:type_name -> bramah.v1.DeleteTree
+	28,  // 79: bramah.v1.TxnOperation.increment:type_name -> bramah.v1.Increment
+	29,  // 80: bramah.v1.TxnOperation.reset_counter:type_name -> bramah.v1.ResetCounter
+	48,  // 81: bramah.v1.TxnOperation.set_acl:type_name -> bramah.v1.SetAcl
+	80,  // 82: bramah.v1.Outcome.failure:type_name -> bramah.v1.Failure
+	73,  // 83: bramah.v1.Outcome.written:type_name -> bramah.v1.Written
+	74,  // 84: bramah.v1.Outcome.deleted:type_name -> bramah.v1.Deleted
+	75,  // 85: bramah.v1.Outcome.counter:type_name -> bramah.v1.CounterValue
+	76,  // 86: bramah.v1.Outcome.contents:type_name -> bramah.v1.FileContents
+	77,  // 87: bramah.v1.Outcome.stat:type_name -> bramah.v1.Stat
+	78,  // 88: bramah.v1.Outcome.directory:type_name -> bramah.v1.DirectoryPage
+	61,  // 89: bramah.v1.Outcome.done:type_name -> bramah.v1.Done
+	62,  // 90: bramah.v1.Outcome.node_opened:type_name -> bramah.v1.NodeOpened
+	63,  // 91: bramah.v1.Outcome.lock:type_name -> bramah.v1.LockState
+	64,  // 92: bramah.v1.Outcome.txn:type_name -> bramah.v1.TxnDone
+	65,  // 93: bramah.v1.Outcome.acl_set:type_name -> bramah.v1.AclSet
+	42,  // 94: bramah.v1.Outcome.sequencer:type_name -> bramah.v1.Sequencer
+	66,  // 95: bramah.v1.Outcome.locks:type_name -> bramah.v1.LockPage
+	70,  // 96: bramah.v1.Outcome.sessions:type_name -> bramah.v1.SessionPage
+	72,  // 97: bramah.v1.Outcome.quota:type_name -> bramah.v1.QuotaState
+	13,  // 98: bramah.v1.LockState.state:type_name -> bramah.v1.HandleState
+	60,  // 99: bramah.v1.TxnDone.outcomes:type_name -> bramah.v1.Outcome
+	68,  // 100: bramah.v1.LockPage.locks:type_name -> bramah.v1.LockInfo
+	67,  // 101: bramah.v1.LockPage.withheld:type_name -> bramah.v1.WithheldLocks
+	14,  // 102: bramah.v1.WithheldLocks.embargo:type_name -> bramah.v1.Embargo
+	69,  // 103: bramah.v1.LockInfo.holders:type_name -> bramah.v1.LockParty
+	69,  // 104: bramah.v1.LockInfo.waiters:type_name -> bramah.v1.LockParty
+	71,  // 105: bramah.v1.SessionPage.sessions:type_name -> bramah.v1.SessionInfo
+	77,  // 106: bramah.v1.FileContents.stat:type_name -> bramah.v1.Stat
+	0,   // 107: bramah.v1.Stat.kind:type_name -> bramah.v1.Kind
+	35,  // 108: bramah.v1.Stat.acl:type_name -> bramah.v1.AclNames
+	79,  // 109: bramah.v1.DirectoryPage.entries:type_name -> bramah.v1.DirectoryEntry
+	77,  // 110: bramah.v1.DirectoryEntry.stat:type_name -> bramah.v1.Stat
+	5,   // 111: bramah.v1.Failure.code:type_name -> bramah.v1.Failure.Code
+	6,   // 112: bramah.v1.Failure.reason:type_name -> bramah.v1.Failure.Reason
+	19,  // 113: bramah.v1.StatusReply.leader:type_name -> bramah.v1.Leader
+	20,  // 114: bramah.v1.StatusReply.members:type_name -> bramah.v1.Member
+	86,  // 115: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
+	87,  // 116: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
+	88,  // 117: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
+	89,  // 118: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
+	84,  // 119: bramah.v1.StatusReply.keyspace:type_name -> bramah.v1.KeyspaceStatus
+	83,  // 120: bramah.v1.StatusReply.links:type_name -> bramah.v1.PeerLink
+	85,  // 121: bramah.v1.StatusReply.etcd_move:type_name -> bramah.v1.EtcdMove
+	91,  // 122: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
+	92,  // 123: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
+	92,  // 124: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
+	92,  // 125: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
+	93,  // 126: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
+	91,  // 127: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
+	92,  // 128: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
+	91,  // 129: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
+	80,  // 130: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
+	20,  // 131: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
+	7,   // 132: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
+	22,  // 133: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
+	81,  // 134: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
+	90,  // 135: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
+	17,  // 136: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
+	23,  // 137: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
+	82,  // 138: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
+	94,  // 139: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
+	136, // [136:140] is the sub-list for method output_type
+	132, // [132:136] is the sub-list for method input_type
+	132, // [132:132] is the sub-list for extension type_name
+	132, // [132:132] is the sub-list for extension extendee
+	0,   // [0:132] is the sub-list for field type_name
 }
 
 func init() { file_bramah_v1_bramah_proto_init() }
@@ -8480,8 +8741,9 @@ func file_bramah_v1_bramah_proto_init() {
 		return
 	}
 	file_bramah_v1_bramah_proto_msgTypes[3].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[10].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[16].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[7].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[11].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[17].OneofWrappers = []any{
 		(*Operation_SetContents)(nil),
 		(*Operation_CreateDirectory)(nil),
 		(*Operation_Delete)(nil),
@@ -8509,34 +8771,34 @@ func file_bramah_v1_bramah_proto_init() {
 		(*Operation_GetQuota)(nil),
 		(*Operation_DeclareCache)(nil),
 	}
-	file_bramah_v1_bramah_proto_msgTypes[17].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[19].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[18].OneofWrappers = []any{}
 	file_bramah_v1_bramah_proto_msgTypes[20].OneofWrappers = []any{}
 	file_bramah_v1_bramah_proto_msgTypes[21].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[37].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[22].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[38].OneofWrappers = []any{
 		(*OnHandle_SetContents)(nil),
 		(*OnHandle_Increment)(nil),
 		(*OnHandle_ResetCounter)(nil),
 		(*OnHandle_SetAcl)(nil),
 		(*OnHandle_Delete)(nil),
 	}
-	file_bramah_v1_bramah_proto_msgTypes[38].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[39].OneofWrappers = []any{
 		(*ReadOnHandle_Contents)(nil),
 		(*ReadOnHandle_Stat)(nil),
 		(*ReadOnHandle_Counter)(nil),
 		(*ReadOnHandle_Directory)(nil),
 		(*ReadOnHandle_Sequencer)(nil),
 	}
-	file_bramah_v1_bramah_proto_msgTypes[40].OneofWrappers = []any{}
 	file_bramah_v1_bramah_proto_msgTypes[41].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[46].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[42].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[47].OneofWrappers = []any{
 		(*Guard_Exists)(nil),
 		(*Guard_Absent)(nil),
 		(*Guard_Generation)(nil),
 		(*Guard_Held)(nil),
 		(*Guard_Counter)(nil),
 	}
-	file_bramah_v1_bramah_proto_msgTypes[49].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[50].OneofWrappers = []any{
 		(*TxnOperation_SetContents)(nil),
 		(*TxnOperation_CreateDirectory)(nil),
 		(*TxnOperation_Delete)(nil),
@@ -8545,7 +8807,7 @@ func file_bramah_v1_bramah_proto_init() {
 		(*TxnOperation_ResetCounter)(nil),
 		(*TxnOperation_SetAcl)(nil),
 	}
-	file_bramah_v1_bramah_proto_msgTypes[52].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[53].OneofWrappers = []any{
 		(*Outcome_Failure)(nil),
 		(*Outcome_Written)(nil),
 		(*Outcome_Deleted)(nil),
@@ -8563,12 +8825,12 @@ func file_bramah_v1_bramah_proto_init() {
 		(*Outcome_Sessions)(nil),
 		(*Outcome_Quota)(nil),
 	}
-	file_bramah_v1_bramah_proto_msgTypes[63].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[71].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[65].OneofWrappers = []any{}
 	file_bramah_v1_bramah_proto_msgTypes[73].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[74].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[78].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[81].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[75].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[76].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[80].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[83].OneofWrappers = []any{
 		(*ChangeMembersRequest_Add)(nil),
 		(*ChangeMembersRequest_Promote)(nil),
 		(*ChangeMembersRequest_Demote)(nil),
@@ -8582,8 +8844,8 @@ func file_bramah_v1_bramah_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_bramah_v1_bramah_proto_rawDesc), len(file_bramah_v1_bramah_proto_rawDesc)),
-			NumEnums:      6,
-			NumMessages:   86,
+			NumEnums:      7,
+			NumMessages:   88,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

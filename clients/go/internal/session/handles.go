@@ -22,6 +22,7 @@ func lostBecause(reason string) error { return fmt.Errorf("%w: %s", ErrLost, rea
 type Handle struct {
 	ID, Instance uint64
 	Created      bool
+	HasMoved     bool // The node has come from another cell, so its sequencers name no cell.
 
 	path    string
 	keeper  *Keeper
@@ -32,6 +33,8 @@ type Handle struct {
 
 	place      pb.HandleState_Place // WAITING or HOLDING, once the cell has said so.
 	generation uint64
+	embargo    *pb.Embargo // Why the lock was withheld when the handle last asked for it.
+	askedAt    time.Time
 	doubtful   bool // Reports may have been lost since the last question about the lock was sent.
 	verifying  bool
 	trust      *trust // It is nil while the lock cannot be trusted.
@@ -73,7 +76,7 @@ func (h *Handle) adopt(generation uint64, asked *session, misses uint64) bool {
 
 func (k *Keeper) newHandle(path string, opened *pb.NodeOpened) *Handle {
 	h := &Handle{
-		ID: opened.Handle, Instance: opened.Instance, Created: opened.Created,
+		ID: opened.Handle, Instance: opened.Instance, Created: opened.Created, HasMoved: opened.HasMoved,
 		path: path, keeper: k, session: k.session, changed: make(chan struct{}), gone: make(chan struct{}),
 	}
 	// A cell that was rolled back gives a number out again, and the earlier handle would never hear of its loss.

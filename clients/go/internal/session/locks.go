@@ -1,8 +1,13 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
 
 	"bramah.example/bramah/internal/pb"
 )
@@ -28,7 +33,10 @@ func (h *Handle) Acquire(ctx context.Context, shared, wait bool) (generation uin
 			return generation != 0 || h.doubtful
 		})
 		if Code(err) == pb.Failure_DEADLINE_EXCEEDED {
-			return 0, Errorf(pb.Failure_LOCK_HELD, "%w while somebody else held the lock", errors.Unwrap(err))
+			h.keeper.mu.Lock()
+			why := cmp.Or(h.withheld(), "somebody else held the lock")
+			h.keeper.mu.Unlock()
+			return 0, Errorf(pb.Failure_LOCK_HELD, "%w while %s", errors.Unwrap(err), why)
 		}
 		if err == errDeleted {
 			const message = "the node was deleted while this client waited for the lock"
@@ -54,8 +62,21 @@ func (h *Handle) ask(ctx context.Context, acquire *pb.Acquire) error {
 		if h.place = state.Place; h.place == pb.HandleState_HOLDING {
 			h.generation = state.LockGeneration
 		}
+		if h.embargo, h.askedAt = state.Embargo, time.Now(); h.embargo != nil {
+			k.log(slog.LevelWarn, h.withheld(), "path", h.path)
+		}
 	}
 	return err
+}
+
+// withheld says why the cell grants the lock to nobody. It is empty once that must be over.
+func (h *Handle) withheld() string {
+	left := time.Duration(h.embargo.GetLeftMs())*time.Millisecond - time.Since(h.askedAt)
+	if h.embargo == nil || left < 0 {
+		return ""
+	}
+	cause := strings.ToLower(h.embargo.Cause.String())
+	return fmt.Sprintf("the lock is withheld after a %s, for at most %v more", cause, left.Truncate(time.Second)+time.Second)
 }
 
 // await is like [Keeper.await], and also fails when the handle is lost.

@@ -27,11 +27,11 @@ pub enum CellCommand {
         /// Go on without the cells that cannot be asked. Data that they have taken over becomes writable here too
         #[arg(long)]
         force: bool,
-        /// Let etcd's locks stop waiting for long leases. A holder from before the restore that still runs keeps trusting its lock
+        /// Shorten a longer --lock-delay of etcd's locks to two minutes
         #[arg(long)]
         forget_leases: bool,
     },
-    /// Remove a cell from the list
+    /// Remove a cell from the list, and forget that it has mirrored this one
     #[command(visible_alias = "rm")]
     Remove {
         /// Name of the cell

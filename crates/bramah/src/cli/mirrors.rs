@@ -59,7 +59,7 @@ pub enum MirrorCommand {
     /// List what differs between this cell and another one
     #[command(
         after_help = "Examples:\n  bramah mirror diff /config\n  bramah mirror diff /config /ls/east/config\n  \
-                            bramah mirror diff --keys --from east app/"
+                            bramah mirror diff --keys --from east app/ --side here"
     )]
     Diff {
         /// The data in this cell.
@@ -71,12 +71,26 @@ pub enum MirrorCommand {
         /// The other cell, if TARGET is not a mirror
         #[arg(long, value_name = "CELL")]
         from: Option<String>,
+        /// List only the names of one side
+        #[arg(long, value_enum, ignore_case = true)]
+        side: Option<DiffSide>,
     },
     /// Let a stopped mirror follow its restored source, and discard data that only the mirror has
     Resync(DiscardArgs),
     /// Delete a mirror with its data
     #[command(visible_alias = "rm")]
     Remove(DiscardArgs),
+}
+
+/// Where a node or key that differs exists.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub enum DiffSide {
+    /// Only in this cell
+    Here,
+    /// Only in the other cell
+    There,
+    /// In both, with different contents
+    Both,
 }
 
 /// A command that may destroy the only copy of some data.

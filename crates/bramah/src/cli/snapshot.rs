@@ -55,8 +55,14 @@ pub struct StoreArgs {
     /// URL of an S3-compatible object store [default: Amazon S3]
     #[arg(long, value_name = "URL", env = "BRAMAH_BACKUP_ENDPOINT")]
     pub backup_endpoint: Option<String>,
-    /// Region of the bucket
-    #[arg(long, value_name = "REGION", env = "BRAMAH_BACKUP_REGION", default_value = "us-east-1")]
+    /// Region of the bucket [default: AWS_REGION, or us-east-1]
+    #[arg(
+        long,
+        value_name = "REGION",
+        env = "BRAMAH_BACKUP_REGION",
+        default_value = "",
+        hide_default_value = true
+    )]
     pub backup_region: String,
 }
 

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::connect::{client, status_builder};
-use super::mirror::confirm_resuming;
+use super::mirror::{confirm_resuming, mirrored_by};
 use super::table;
 use crate::cli::{CellCommand, Consent, MountCommand, Shared};
 use crate::input;
@@ -28,7 +28,13 @@ pub async fn cell(shared: &Shared, command: CellCommand) -> Result<(), Failure> 
             client.add_cell(name, replicas).await?;
             Ok((added(name, &before, &client.cell_map().await?), json!({ "added": name })))
         }
-        CellCommand::List => Ok(list_cells(&client.cell_map().await?)),
+        CellCommand::List => {
+            // A proxy does not know the followers.
+            let followers = client.followers().await.unwrap_or_default();
+            let (text, mut value) = list_cells(&client.cell_map().await?);
+            value["followers"] = json!(followers);
+            Ok((text + &mirrored_by(&followers), value))
+        }
         CellCommand::Resume { consent, force, forget_leases } => {
             resume(client, consent, force, forget_leases).await
         }
@@ -80,7 +86,7 @@ async fn resume(
             client.forget_leases().await?;
         }
         let wait = if consent.dry_run { "would no longer wait" } else { "no longer wait" };
-        lines.push(format!("etcd's locks {wait} for the long leases of earlier holders"));
+        lines.push(format!("etcd's locks {wait} for more than two minutes"));
     }
     let accepts = if consent.dry_run { "would accept changes" } else { "accepts changes now" };
     lines.extend(is_fenced.then(|| format!("this cell {accepts}")));

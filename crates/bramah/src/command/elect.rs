@@ -4,7 +4,7 @@ use bramah_client::{Client, Elected};
 use serde_json::json;
 
 use super::connect::{client_for_lock, long_client};
-use super::holding::{lost_or_in_jeopardy, wait_for_former_holders};
+use super::holding::{explaining_wait, lost_or_in_jeopardy, wait_for_former_holders};
 use super::job::{self, Job, Signals, asked_to_end};
 use super::lock::{MAX_LOCK_DELAY, after};
 use crate::cli::{ElectArgs, Shared};
@@ -40,7 +40,7 @@ async fn lead(client: &Client, args: &ElectArgs, signals: &mut Signals) -> Resul
     let lock_delay = args.lock_delay.unwrap_or(args.grace).min(MAX_LOCK_DELAY);
     let election = client.election(&args.name).lock_delay(lock_delay);
     let campaign = async {
-        let leadership = election.campaign(value).await?;
+        let leadership = explaining_wait(client, &args.name, election.campaign(value)).await?;
         let held = wait_for_former_holders(client, &args.name, leadership.sequencer(), None, false).await?;
         Ok::<_, Failure>((leadership, held))
     };

@@ -10,6 +10,8 @@ use tokio::time::{Instant, sleep};
 use super::PAGE;
 use crate::output::Failure;
 
+/// A wait for a lock is explained only after this long, so that a short one takes no further call.
+const QUIET_WAIT: Duration = Duration::from_secs(1);
 /// How often to check for former holders.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Even with `--wait 0s`, this much time is allowed for former holders, because this process already held the
@@ -19,6 +21,43 @@ const MIN_WAIT: Duration = Duration::from_secs(20);
 const DELAYING_VERSION: u32 = 6;
 /// How much of a lock's name appears in the name of its session, which may have 256 bytes.
 const MAX_NAME_BYTES: usize = 120;
+
+/// Runs an acquisition. If that takes a while because the cell withholds the lock, this says why (guarantee L-10).
+pub(super) async fn explaining_wait<T>(client: &Client, name: &str, acquire: impl Future<Output = T>) -> T {
+    let explain = async {
+        let mut events = client.session_events();
+        loop {
+            sleep(QUIET_WAIT).await;
+            if let Some(why) = withheld(client, name).await {
+                eprintln!("waiting: the lock {name} is {why}");
+            }
+            // An embargo that begins while this process waits comes with a new leader.
+            if events.next().await.is_none() {
+                return std::future::pending().await;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        acquired = acquire => acquired,
+        never = explain => never,
+    }
+}
+
+/// Why and until when the lock of a node is withheld, if it is.
+pub(super) async fn withheld(client: &Client, name: &str) -> Option<String> {
+    let (page, path) =
+        (client.lock_page().below(name).limit(1).await.ok()?, format!("{}/", in_own_cell(name)));
+    let covering = page
+        .withheld
+        .into_iter()
+        .filter(|it| !it.keys && path.starts_with(&format!("{}/", it.scope.trim_end_matches('/'))));
+    covering.max_by_key(|it| it.left_ms.unwrap_or(u64::MAX)).map(|it| it.message)
+}
+
+fn in_own_cell(name: &str) -> &str {
+    name.strip_prefix("/ls/").and_then(|rest| rest.find('/').map(|end| &rest[end..])).unwrap_or(name)
+}
 
 /// Why a lock or leadership was lost. `expiry`: why the last session expired.
 fn why(reason: &LostReason, expiry: Option<String>) -> String {
@@ -77,8 +116,7 @@ async fn first_doubt(
 
 /// The name of a lock for the name of its session: the node's canonical name, shortened if it is too long.
 pub(super) fn session_name(name: &str) -> String {
-    let in_cell = name.strip_prefix("/ls/").and_then(|rest| rest.find('/').map(|end| &rest[end..]));
-    let name = in_cell.unwrap_or(name);
+    let name = in_own_cell(name);
     let start = name.len().saturating_sub(MAX_NAME_BYTES);
     let start = (start..name.len()).find(|at| name.is_char_boundary(*at)).unwrap_or(0);
     name[start..].to_owned()

@@ -18,7 +18,7 @@ pub(super) async fn delete(client: &Client, path: &str, shows_progress: bool) ->
 async fn delete_in_steps(client: &Client, path: &str, bar: &ProgressBar) -> Result<(), Error> {
     let Err(refusal) = client.delete_tree(path).await else { return Ok(()) };
     let is_mount = refusal.code() == Code::InvalidArgument && is_mount(client, path).await;
-    if !is_mount && !is_about_size(&refusal) {
+    if !is_mount && !refusal.is_tree_too_large() {
         return Err(refusal);
     }
     bar.inc_length(client.stat(path).await.map_err(|_| refusal)?.children);
@@ -52,11 +52,6 @@ async fn delete_in_steps(client: &Client, path: &str, bar: &ProgressBar) -> Resu
 async fn is_mount(client: &Client, path: &str) -> bool {
     let is_it = |mount: &Mount| mount.state == MountState::Active && mount.path == path;
     client.cell_map().await.is_ok_and(|map| map.mounts.iter().any(is_it))
-}
-
-/// Replicas of all releases say this, and have no code for it.
-fn is_about_size(refusal: &Error) -> bool {
-    refusal.to_string().contains("are deleted in one step")
 }
 
 /// Somebody else may delete a node, and an ephemeral directory goes with its last child.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use bramah_client::{Client, Error, LockInfo, LockParty, Sequencer};
+use bramah_client::{Client, Error, LockPage, LockParty, Sequencer};
 use serde_json::json;
 
 use super::connect::{client, client_for_lock};
-use super::holding::{lost_or_in_jeopardy, wait_for_former_holders};
+use super::holding::{explaining_wait, lost_or_in_jeopardy, wait_for_former_holders, withheld};
 use super::job::{self, Ended, Job, Signals, asked_to_end};
 use super::{PAGE, table};
 use crate::cli::{LockArgs, LockCommand, Shared};
@@ -58,7 +58,7 @@ async fn run_under_lock(
         Some(wait) => request.within(wait),
     };
     let acquire = async {
-        let lock = request.await?;
+        let lock = explaining_wait(client, name, request.into_future()).await?;
         let ends_in_time = args.run.grace <= MAX_LOCK_DELAY;
         let held = wait_for_former_holders(client, name, lock.sequencer(), args.wait, ends_in_time).await?;
         Ok::<_, Failure>((lock, held))
@@ -82,13 +82,15 @@ async fn run_under_permit(
     let semaphore = client.semaphore(name, count)?.lock_delay(lock_delay(args));
     let acquire = async {
         let permit = match args.wait {
-            None => Some(semaphore.acquire().await?),
+            None => Some(explaining_wait(client, name, semaphore.acquire()).await?),
             Some(Duration::ZERO) => semaphore.try_acquire().await?,
             Some(wait) => tokio::time::timeout(wait, semaphore.acquire()).await.ok().transpose()?,
         };
         let Some(permit) = permit else {
-            let message = format!("all {count} permits of {name} are in use; wait longer, or try again");
-            return Err(Failure::refused(message));
+            return Err(Failure::refused(match withheld(client, name).await {
+                Some(why) => format!("the permits of {name} are {why}"),
+                None => format!("all {count} permits of {name} are in use; wait longer, or try again"),
+            }));
         };
         let held = wait_for_former_holders(client, name, permit.sequencer(), args.wait, false).await?;
         Ok((permit, held))
@@ -148,7 +150,7 @@ async fn list(shared: &Shared, below: &str) -> Result<(), Failure> {
     let client = client(shared).await?;
     let locks = all_locks(&client, below).await;
     client.close().await;
-    let locks = locks?;
+    let LockPage { locks, withheld, .. } = locks?;
     let mut table = table::new(["lock", "mode", "place", "client", "for"]);
     for lock in &locks {
         let mode = |shared: bool| if shared { "shared" } else { "exclusive" };
@@ -165,23 +167,31 @@ async fn list(shared: &Shared, below: &str) -> Result<(), Failure> {
         }
         if lock.delay_left_ms > 0 {
             let left = since(lock.delay_left_ms);
-            table.add_row([lock.path.clone(), String::new(), "lock-delay".into(), String::new(), left]);
+            let place = if lock.withheld.is_empty() { "lock-delay" } else { "withheld" };
+            table.add_row([lock.path.clone(), String::new(), place.into(), String::new(), left]);
         }
     }
-    let answer = json!({ "locks": locks });
-    Printer { json: shared.is_json() }.answer(table.trim_fmt(), answer)
+    let mut text = table.trim_fmt();
+    for it in &withheld {
+        text += &match it.keys {
+            true => format!("\netcd's locks with the prefix {:?} are {}", it.scope, it.message),
+            false => format!("\nthe locks in {} are {}", it.scope, it.message),
+        };
+    }
+    Printer { json: shared.is_json() }.answer(text, json!({ "locks": locks, "withheld": withheld }))
 }
 
-async fn all_locks(client: &Client, below: &str) -> Result<Vec<LockInfo>, Error> {
-    let mut locks: Vec<LockInfo> = Vec::new();
+async fn all_locks(client: &Client, below: &str) -> Result<LockPage, Error> {
+    let mut locks = Vec::new();
     loop {
-        let after = locks.last().map(|lock| lock.path.clone()).unwrap_or_default();
-        let page = client.lock_page().below(below).after(after).limit(PAGE).await?;
+        let after = locks.last().map(|lock: &bramah_client::LockInfo| lock.path.clone()).unwrap_or_default();
+        let mut page = client.lock_page().below(below).after(after).limit(PAGE).await?;
         // An empty page that claims to have a successor would cause an endless loop.
         let last = !page.more || page.locks.is_empty();
-        locks.extend(page.locks);
+        locks.append(&mut page.locks);
         if last {
-            return Ok(locks);
+            page.locks = locks;
+            return Ok(page);
         }
     }
 }

@@ -4,14 +4,14 @@ use std::io::{IsTerminal, stderr, stdin};
 use std::time::Duration;
 
 use bramah_client::{
-    Client, Code, MirrorComparison, MirrorSide, MirrorState, MirrorStatus, Mirrored, Promotion,
+    Client, Code, Follower, MirrorComparison, MirrorSide, MirrorState, MirrorStatus, Mirrored, Promotion,
 };
 use serde_json::{Value, json};
 
 use super::connect::{client, status_builder};
 use super::lock::since;
 use super::table;
-use crate::cli::{Consent, DiscardArgs, MirrorCommand, MirrorName, Shared};
+use crate::cli::{Consent, DiffSide, DiscardArgs, MirrorCommand, MirrorName, Shared};
 use crate::input;
 use crate::numbers::{with_noun, with_separators};
 use crate::output::{Failure, Printer};
@@ -37,9 +37,14 @@ pub(super) async fn add_to_status(
 ) {
     let asking = async {
         let builder = status_builder(shared).addresses(leader?).deadline(shared.timeout.min(STATUS_LIMIT));
-        builder.without_session().await.ok()?.mirrors().await.ok()
+        let client = builder.without_session().await.ok()?;
+        tokio::try_join!(client.mirrors(), client.followers()).ok()
     };
-    let mirrors = asking.await;
+    let (mirrors, followers) = asking.await.unzip();
+    json["followers"] = json!(followers);
+    if let Some(followers) = followers.filter(|followers| !followers.is_empty()) {
+        *text += &format!("\n{}", mirrored_by(&followers));
+    }
     json["mirrors"] = json!(mirrors);
     if let Some(mirrors) = mirrors.filter(|mirrors| !mirrors.is_empty()) {
         *text += &format!("\n\n{}", list(&mirrors));
@@ -80,19 +85,27 @@ async fn answer(client: &Client, command: MirrorCommand) -> Result<(String, Valu
                 json!(reversed),
             ));
         }
-        MirrorCommand::Diff { mirror, source, from } => {
+        MirrorCommand::Diff { mirror, source, from, side } => {
+            let side = side.map(|side| match side {
+                DiffSide::Here => MirrorSide::Here,
+                DiffSide::There => MirrorSide::Source,
+                DiffSide::Both => MirrorSide::Both,
+            });
             let source = source.or(from.as_ref().map(|_| mirror.target.clone()));
             let source = source.map(|source| source_of(source, from, mirror.keys)).transpose()?;
             let source = source.as_ref().map(|(cell, scope)| (cell.as_str(), scope));
-            let comparison = client.compare_mirror(&named(mirror)?, source).await?;
-            return Ok((compared(&comparison), json!(comparison)));
+            let comparison = client.list_differences(&named(mirror)?, source, side).await?;
+            return Ok((compared(&comparison, side), json!(comparison)));
         }
         MirrorCommand::Wait { mirror, revision } => {
             client.wait_for_mirror(&named(mirror)?, revision.unwrap_or(0)).await?
         }
         MirrorCommand::List => {
-            let mirrors = client.mirrors().await?;
-            return Ok((list(&mirrors), json!({ "mirrors": mirrors })));
+            let (mirrors, followers) = tokio::try_join!(client.mirrors(), client.followers())?;
+            return Ok((
+                list(&mirrors) + &mirrored_by(&followers),
+                json!({ "mirrors": mirrors, "followers": followers }),
+            ));
         }
         MirrorCommand::Promote { mirror, dry_run, lock_delay } => {
             let target = named(mirror)?;
@@ -211,7 +224,8 @@ pub(super) async fn resume(client: &Client, target: &Mirrored) -> Result<(String
     ))
 }
 
-fn compared(MirrorComparison { only_here, only_at_source, changed, first, .. }: &MirrorComparison) -> String {
+fn compared(comparison: &MirrorComparison, side: Option<MirrorSide>) -> String {
+    let MirrorComparison { only_here, only_at_source, changed, first, .. } = comparison;
     let line = |(name, side): &(String, MirrorSide)| {
         let side = match side {
             MirrorSide::Here => "only here",
@@ -220,9 +234,16 @@ fn compared(MirrorComparison { only_here, only_at_source, changed, first, .. }: 
         };
         format!("{side:<10}  {}\n", name.escape_debug())
     };
-    let more = if only_here + only_at_source + changed > first.len() as u64 { "and more\n" } else { "" };
+    let asked = match side {
+        None => only_here + only_at_source + changed,
+        Some(MirrorSide::Here) => *only_here,
+        Some(MirrorSide::Source) => *only_at_source,
+        Some(_) => *changed,
+    };
+    // Replicas of earlier releases list only the first names.
+    let more = if asked > first.len() as u64 { "and more\n" } else { "" };
     match first.iter().map(line).collect::<String>() {
-        lines if lines.is_empty() => "nothing differs".to_owned(),
+        _ if only_here + only_at_source + changed == 0 => "nothing differs".to_owned(),
         lines => format!(
             "{lines}{more}{only_here} only here, {only_at_source} only there, {changed} with other contents"
         ),
@@ -298,6 +319,19 @@ fn list(mirrors: &[MirrorStatus]) -> String {
         }
     }
     table.trim_fmt() + &troubles
+}
+
+/// A line for each cell that mirrors this one, each after a line break.
+pub(super) fn mirrored_by(followers: &[Follower]) -> String {
+    let line = |Follower { cell, mirrors, listed, .. }: &Follower| {
+        let what = Vec::from_iter(mirrors.iter().map(Mirrored::to_string)).join(", ");
+        let what = if what.is_empty() { "data that you may not read" } else { &what };
+        format!(
+            "\nthe cell {cell}{} mirrors {what}",
+            if *listed { "" } else { ", which is not listed here," }
+        )
+    };
+    followers.iter().map(line).collect()
 }
 
 fn nouns(target: &Mirrored) -> (&'static str, &'static str) {

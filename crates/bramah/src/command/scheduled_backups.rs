@@ -53,11 +53,26 @@ pub(super) fn target(
         }
         None => S3Bucket::new(&bucket, &required("AWS_ACCESS_KEY_ID")?, &required("AWS_SECRET_ACCESS_KEY")?),
     };
-    (settings.prefix, settings.endpoint, settings.region) = (prefix, endpoint, region);
+    settings.prefix = prefix;
+    (settings.endpoint, settings.region) = location(endpoint, region, given);
     settings.patience = patience;
     settings.session_token = given("AWS_SESSION_TOKEN");
     settings.authorities = given("AWS_CA_BUNDLE").map(PathBuf::from);
     BackupTarget::s3(&settings).map_err(|error| Failure::usage(format!("{shown}: {error}")))
+}
+
+/// The endpoint and the region. Bramah's own settings come before the variables of Amazon's tools.
+fn location(
+    endpoint: Option<String>,
+    region: String,
+    given: impl Fn(&str) -> Option<String>,
+) -> (Option<String>, String) {
+    let first = |own: Option<String>, names: [&str; 2]| {
+        own.filter(|it| !it.is_empty()).or_else(|| names.into_iter().find_map(&given))
+    };
+    let region =
+        first(Some(region), ["AWS_REGION", "AWS_DEFAULT_REGION"]).unwrap_or_else(|| "us-east-1".to_owned());
+    (first(endpoint, ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]), region)
 }
 
 #[cfg(test)]
@@ -65,6 +80,17 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn the_variables_of_amazon_s_tools_count_unless_a_setting_is_given() {
+        let given = |name: &str| ["AWS_REGION", "AWS_ENDPOINT_URL"].contains(&name).then(|| name.to_owned());
+        assert_eq!(location(None, String::new(), |_| None), (None, "us-east-1".into()));
+        assert_eq!(
+            location(None, String::new(), given),
+            (Some("AWS_ENDPOINT_URL".into()), "AWS_REGION".into())
+        );
+        assert_eq!(location(Some("e".into()), "r".into(), given), (Some("e".into()), "r".into()));
+    }
 
     #[test]
     fn a_bucket_needs_keys() {

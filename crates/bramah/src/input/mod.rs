@@ -16,7 +16,7 @@ pub use address::{
 };
 pub use amount::{bytes, choice, duration, number, seconds, switch};
 pub use level::log_filter;
-pub use moment::{history, moment, time};
+pub use moment::{history, is_relative, moment, time};
 pub use node::node;
 pub use path::{path, path_in_settings};
 pub use text::{look_alike, not_toml, read_at_most, text};

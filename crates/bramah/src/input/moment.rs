@@ -11,6 +11,11 @@ use super::{bare, shortened};
 /// The forms of a time without its zone, once its blanks are gone. The last is that in the names of backups.
 const FORMS: [&str; 3] = ["%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%dT%H:%M", "%Y%m%dT%H%M%S"];
 
+/// Whether a time counts back from now.
+pub fn is_relative(text: &str) -> bool {
+    bare(text).to_uppercase().ends_with("AGO")
+}
+
 /// A time with its zone, or a duration and `ago`, in milliseconds since 1970. A time without a zone is refused, because
 /// a wrong guess would restore the wrong hour.
 pub fn time(text: &str) -> Result<u64, String> {

@@ -26,7 +26,7 @@ pub enum BackupPlace {
         prefix: String,
         /// The URL of an S3-compatible store; `None` for Amazon S3.
         endpoint: Option<String>,
-        /// The region.
+        /// The region; empty if none is set.
         region: String,
     },
 }
@@ -69,6 +69,8 @@ pub struct RestoreSettings {
     pub from: BackupPlace,
     /// The moment.
     pub until: Until,
+    /// Whether that was given as a time ago, and so moves with each start.
+    pub is_until_relative: bool,
     /// The history, if it is chosen.
     pub history: Option<u64>,
     /// How long the new cell grants no locks, if it is chosen.
@@ -104,7 +106,16 @@ impl RestoreSettings {
         let from = BackupPlace::of_setting(&from.value, "restore", values)
             .map_err(|why| SettingError::new(format!("`restore.from`: {why}")))?;
         let credentials_file = values.get("restore.credentials_file").map(|given| given.value.into());
-        Ok(Some(Self { from, until: until.unwrap_or_default(), history, lock_delay, credentials_file }))
+        let is_until_relative =
+            values.get("restore.until").is_some_and(|given| input::is_relative(&given.value));
+        Ok(Some(Self {
+            from,
+            until: until.unwrap_or_default(),
+            is_until_relative,
+            history,
+            lock_delay,
+            credentials_file,
+        }))
     }
 }
 
@@ -185,7 +196,7 @@ mod tests {
         else {
             panic!("it is a bucket")
         };
-        assert_eq!((&*bucket, &*prefix, &*region), ("cells", "west/1", "us-east-1"));
+        assert_eq!((&*bucket, &*prefix, &*region), ("cells", "west/1", ""));
         assert_eq!(endpoint.as_deref(), Some("https://store:9000"));
     }
 

@@ -451,13 +451,13 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         key: "backup.endpoint",
         kind: Kind::Text,
-        default: Default::Derived("Amazon S3"),
+        default: Default::Derived("`AWS_ENDPOINT_URL`, or Amazon S3"),
         help: "URL of an S3-compatible object store, such as https://storage.example:9000",
     },
     Setting {
         key: "backup.region",
         kind: Kind::Text,
-        default: Default::Value("us-east-1"),
+        default: Default::Derived("`AWS_REGION`, or us-east-1"),
         help: "Region of the bucket",
     },
     Setting {

@@ -35,3 +35,4 @@ mod top;
 mod traces;
 mod typing;
 mod version;
+mod waits;

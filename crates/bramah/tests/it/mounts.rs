@@ -312,7 +312,7 @@ fn a_restored_source_yields_to_a_cell_that_it_never_listed() {
     until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
     save_with_holder(&west, &late);
 
-    // The mirror shows by itself that it has taken nothing.
+    // It does not wait for a cell that it does not list.
     replica = restore(&west, replica, &late, "1");
     until_success(|| in_west(&["set", "/x/f", "new"]));
 
@@ -321,15 +321,7 @@ fn a_restored_source_yields_to_a_cell_that_it_never_listed() {
     assert!(look_until(|| json(&in_west(&["mirror", "list"]))["mirrors"][0]["state"] == "paused", |is| *is));
     assert_fails(&in_west(&["set", "/x/f", "split"]), 1, &["read-only mirror"]);
 
-    // At other addresses, nobody can tell it.
-    let moved = Layout { cell: "west", ..Layout::new(1) };
-    let _replica = restore(&moved, replica, &late, "3");
-    let in_moved = commands_in(&moved);
-    assert!(!in_moved(&["set", "/x/f", "split", "--timeout", "1s"]).status.success());
-    assert_fails(&in_moved(&["cell", "resume"]), 1, &["bramah cell add test"]);
-    json(&in_moved(&["cell", "add", "test", &home.layout.addresses()]));
-    assert_eq!(json(&in_moved(&["cell", "resume"]))["undone_switches"][0]["cell"], "test");
-    json(&in_moved(&["set", "/own", "x"]));
+    drop(replica);
 }
 
 /// Guarantee M-4.
@@ -346,8 +338,12 @@ fn a_source_that_returns_after_a_promotion_grants_no_lock_and_warns_until_it_is_
     home.json(&["mirror", "promote", "/x"]);
     let _replica = Replica::spawn(&mut west.server(1, &home.folder.path().join("west")));
     until_success(|| in_west(&["ls", "/"]));
-    assert!(!in_west(&["lock", "/x/f", "--", "true"]).status.success());
-    assert_fails(&in_west(&["lock", "/x/f", "--", "true"]), 1, &["the cell test has taken over /x"]);
+    assert!(!look_until(|| in_west(&["lock", "/x/f", "--", "true"]).status.success(), |is| !*is));
+    assert_fails(
+        &in_west(&["lock", "/x/f", "--", "true"]),
+        1,
+        &["until `bramah cell resume`", "the cell test has taken over"],
+    );
     json(&in_west(&["set", "/x/f", "still writable"]));
     let warns = || stdout(&in_west(&["status"])).contains("still writable here");
     assert!(look_until(warns, |does| *does));

@@ -225,6 +225,21 @@ fn the_unit_starts_a_replica_with_the_settings_of_the_package() {
     assert!(files > 2 * settings.max_connections);
 }
 
+#[test]
+fn a_proxy_runs_as_a_user_of_its_own_and_the_package_restarts_and_stops_it() {
+    let (proxy, replica) =
+        (text("packaging/systemd/bramah-proxy@.service"), text("packaging/systemd/bramah.service"));
+    for key in ["User", "Group"] {
+        assert_ne!(unit(&proxy, key), unit(&replica, key));
+    }
+    assert!(
+        text("packaging/debian/postinst").contains(&format!("getent passwd {}", unit(&proxy, "User")[0]))
+    );
+    for script in ["postinst", "prerm"] {
+        assert!(text(&format!("packaging/debian/{script}")).contains("bramah-proxy@*.service"), "{script}");
+    }
+}
+
 /// Otherwise the package could neither be installed nor removed while systemd does not answer.
 #[test]
 fn the_scripts_of_the_package_need_no_answer_from_systemd() {

@@ -76,11 +76,10 @@ impl Backup {
         self.state.keep_commitments(later);
     }
 
-    /// For a restore: keeps the longest lease that a lock has had in another history.
+    /// Does nothing.
     #[doc(hidden)]
-    pub fn keep_leases_of(&mut self, other: &Commitments) {
-        self.state.keep_leases_of(other);
-    }
+    #[deprecated(note = "a past lease delays no lock")]
+    pub fn keep_leases_of(&mut self, _: &Commitments) {}
 
     /// Writes the whole file, without session secrets. Blocks.
     ///

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bramah_machine::internal::capacity_of_disk;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
@@ -32,9 +31,10 @@ impl Cell {
         let was_short = memory.is_some_and(|memory| memory.is_short);
         let mut now = Memory::of(limit, resident, was_short, is_stalled);
         replica.machine.set_install_limit(now.install_limit());
-        let of_disk =
-            replica.elections.vitals.size_bytes.lock().map(|size| capacity_of_disk(size / STATE_SHARE));
-        now.capacity = now.capacity.min(of_disk.unwrap_or(u64::MAX));
+        let of_disk = replica.elections.vitals.size_bytes.lock().map(|size| size / STATE_SHARE);
+        if let Some(capacity) = of_disk.filter(|of_disk| *of_disk < now.capacity) {
+            (now.capacity, now.is_limited_by_disk) = (capacity, true);
+        }
         *memory.insert(now)
     }
 

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_machine::internal::capacity_of_memory;
+use bramah_machine::internal::{EMBARGO_VERSION, SetCapacity};
 use bramah_machine::{HISTORY_VERSION, Request, State};
 use tokio::time::{Instant, sleep};
 
 use super::duty::while_leading;
 use crate::memory::Memory;
 use crate::replica::Replica;
+use crate::requests::Requests;
 use crate::requests::leases::CHECK_INTERVAL;
 
 /// The time between two checks while the leader itself is near its limit.
@@ -33,14 +34,23 @@ async fn follow_voters(replica: &Replica) {
         let voters = memory_of_voters(replica);
         let change = replica.machine.read(|state| {
             // A voter whose limit this replica does not know may be the one that set the capacity.
-            let ceiling = state.capacity().filter(|_| !knows_all);
-            Some(wanted(&voters, state).into_iter().chain(ceiling).min())
-                .filter(|wanted| *wanted != state.capacity() && state.version() >= HISTORY_VERSION)
+            let present = SetCapacity::of(state);
+            let ceiling = Some(present).filter(|it| it.bytes.is_some() && !knows_all);
+            let smallest = wanted(&voters, state).into_iter().chain(ceiling).min_by_key(|it| it.bytes);
+            let wanted = smallest.unwrap_or(SetCapacity { bytes: None, is_of_disk: false });
+            (wanted.encode() != present.encode()).then_some((wanted, state.version()))
         });
-        if let Some(capacity) = change
-            && let Err(error) =
-                replica.propose_detached(&Request::set_capacity(capacity), Instant::now() + CHECK_INTERVAL)
-        {
+        let deadline = Instant::now() + CHECK_INTERVAL;
+        let proposed = match change {
+            Some((set, EMBARGO_VERSION..)) => {
+                Requests::of_tagged(&set).map(|it| replica.submit_detached(it, deadline))
+            }
+            Some((set, HISTORY_VERSION..)) => {
+                replica.propose_detached(&Request::set_capacity(set.encode()), deadline)
+            }
+            _ => Ok(()),
+        };
+        if let Err(error) = proposed {
             tracing::error!(%error, "cannot encode the capacity");
         }
         sleep(if replica.machine.pressure.is_tight() { FAST_TICK } else { CHECK_INTERVAL }).await;
@@ -59,18 +69,21 @@ fn memory_of_voters(replica: &Replica) -> Vec<Memory> {
 
 /// While a voter is short of memory, the capacity stays just above the size that the state had then. It also falls with
 /// deletions, because the gaps that these leave in the heap may be too small for new values.
-fn wanted(voters: &[Memory], state: &State) -> Option<u64> {
-    let smallest = voters.iter().map(|memory| memory.capacity).min()?;
+fn wanted(voters: &[Memory], state: &State) -> Option<SetCapacity> {
+    let voter = voters.iter().min_by_key(|memory| memory.capacity)?;
+    let (smallest, of_memory) =
+        (voter.capacity, |bytes| SetCapacity { bytes: Some(bytes), is_of_disk: false });
     if !voters.iter().any(|memory| memory.is_short) {
-        return Some(smallest);
+        return Some(voter.limit());
     }
     let margin = smallest / 100 * MARGIN_PERCENT;
     let present = state.memory_bytes() + margin;
     // A compaction leaves the history more than a third of the free room, so it does not lower the capacity.
     let ceiling = present + 2 * state.keyspace().store().history_bytes();
     Some(match state.capacity().filter(|capacity| *capacity < smallest) {
-        Some(frozen) if frozen > ceiling + margin => capacity_of_memory(ceiling),
-        Some(frozen) => frozen,
-        None => capacity_of_memory(present).min(smallest),
+        Some(frozen) if frozen > ceiling + margin => of_memory(ceiling),
+        Some(_) => SetCapacity::of(state),
+        None if present < smallest => of_memory(present),
+        None => voter.limit(),
     })
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_machine::internal::{Cause, Notice, notices};
 use bramah_machine::{Command, HandleId, Identity, Request, RevokeHandle, SessionId};
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -43,8 +44,9 @@ pub(crate) async fn end_lock_delays(replica: Arc<Replica>) {
 }
 
 async fn watch_lock_delays(replica: &Replica, term: u64) {
-    let mut last = None;
+    let (mut last, mut logged) = (None, Vec::new());
     loop {
+        log_embargoes(&mut logged, replica.machine.read(notices));
         let (end_ms, said_ms) = replica.machine.read(|state| (state.next_lock_delay_ms(), state.time_ms()));
         let Some(end_ms) = end_ms else {
             tokio::time::sleep(TICK).await;
@@ -61,6 +63,19 @@ async fn watch_lock_delays(replica: &Replica, term: u64) {
         let ended = last.replace(end_ms) == Some(end_ms);
         if !pass_time(replica).await || ended {
             tokio::time::sleep(TICK).await;
+        }
+    }
+}
+
+/// Logs when each cause begins and ends (guarantee L-10).
+fn log_embargoes(logged: &mut Vec<Cause>, notices: Vec<Notice>) {
+    for cause in logged.extract_if(.., |cause| notices.iter().all(|it| it.embargo.cause != *cause)) {
+        tracing::info!(cause = cause.name(), cell = cause.cell(), "locks are no longer withheld");
+    }
+    for notice in notices {
+        if !logged.contains(&notice.embargo.cause) {
+            tracing::warn!(cause = notice.embargo.cause.name(), "locks are {notice}");
+            logged.push(notice.embargo.cause);
         }
     }
 }

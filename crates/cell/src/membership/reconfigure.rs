@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bramah_machine::internal::is_capacity_of_disk;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
@@ -453,7 +452,7 @@ impl Reconfiguration {
         let needed =
             self.machine.read(|state| state.memory_bytes().min(state.capacity().unwrap_or(u64::MAX)));
         let Some(memory) = memory.filter(|memory| memory.capacity < needed) else { return Ok(()) };
-        let resource = if is_capacity_of_disk(memory.capacity) { "disk space" } else { "memory" };
+        let resource = if memory.is_limited_by_disk { "disk space" } else { "memory" };
         let why = format!(
             "replica {id} has {resource} for {} MiB of data, but the cell has {} MiB: restart it with more {resource}",
             memory.capacity >> 20,

@@ -5,8 +5,9 @@ use std::collections::VecDeque;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
+use bramah_machine::internal::{Response, encode_responses};
 use bramah_machine::planted::{self, Bug};
-use bramah_machine::{Outcome, SessionId, check_requests, encode_outcomes};
+use bramah_machine::{SessionId, check_requests};
 use bramah_wire::v1::{self, ForwardReply, ForwardRequest, ForwardedBatch, ForwardedOutcomes};
 use bytes::Bytes;
 use futures_util::Stream;
@@ -18,7 +19,7 @@ use super::PeerService;
 use crate::error::ProposeError;
 use crate::peers::Body;
 use crate::peers::codec::{MAX_MESSAGE_BYTES, encode};
-use crate::requests::{BarrierRequest, Intake, Outcomes, Submission, Traced};
+use crate::requests::{BarrierRequest, Intake, Responses, Submission, Traced};
 
 /// How long the leader tries to execute requests from a follower. The follower knows the deadline of the
 /// caller.
@@ -154,8 +155,8 @@ fn submit_batch(intake: &Intake, batch: ForwardedBatch, answers: mpsc::Unbounded
         traced: Traced::parse(&batch.traceparents),
         done: Box::new(move |result| {
             let outcomes = match result {
-                Ok(Outcomes { list, .. }) if in_parts => in_bounded_parts(id, &list),
-                Ok(Outcomes { list, .. }) => vec![whole(id, &list, submitted)],
+                Ok(Responses { list, .. }) if in_parts => in_bounded_parts(id, &list),
+                Ok(Responses { list, .. }) => vec![whole(id, &list, submitted)],
                 Err(error) => vec![failed(id, &error)],
             };
             outcomes.into_iter().for_each(|part| drop(answers.send(Answer::Batch(part))));
@@ -168,12 +169,12 @@ fn failed(id: u64, error: &ProposeError) -> ForwardedOutcomes {
     ForwardedOutcomes { id, failure, ..ForwardedOutcomes::default() }
 }
 
-fn in_bounded_parts(id: u64, list: &[Outcome]) -> Vec<ForwardedOutcomes> {
+fn in_bounded_parts(id: u64, list: &[Response]) -> Vec<ForwardedOutcomes> {
     let (mut parts, mut rest) = (Vec::new(), list);
     loop {
         let most = if planted::is(Bug::OutcomesUnbounded) { usize::MAX } else { OUTCOMES_PER_PART };
         let (part, following) = rest.split_at(rest.len().min(most));
-        let Ok(outcomes) = encode_outcomes(part) else {
+        let Ok(outcomes) = encode_responses(part) else {
             return vec![failed(id, &ProposeError::LeaderLost)];
         };
         let more = !following.is_empty();
@@ -189,8 +190,8 @@ fn in_bounded_parts(id: u64, list: &[Outcome]) -> Vec<ForwardedOutcomes> {
 /// its stream, with the requests of all other callers, again at each new try. So it is told that the deadline
 /// has passed: of the errors that it knows, only this one says that the requests may have been executed and
 /// also ends the tries.
-fn whole(id: u64, list: &[Outcome], submitted: Instant) -> ForwardedOutcomes {
-    match encode_outcomes(list) {
+fn whole(id: u64, list: &[Response], submitted: Instant) -> ForwardedOutcomes {
+    match encode_responses(list) {
         Ok(outcomes) if outcomes.len() <= MAX_WHOLE_BYTES => {
             ForwardedOutcomes { id, outcomes: Bytes::from(outcomes), ..Default::default() }
         }
@@ -228,15 +229,16 @@ async fn answer_barrier(intake: Intake, barrier: v1::Barrier, answers: mpsc::Unb
 
 #[cfg(test)]
 mod tests {
-    use bramah_machine::{Answer as Done, Path, Refusal, decode_outcomes};
+    use bramah_machine::internal::{Reply, decode_responses};
+    use bramah_machine::{Answer as Done, Path, Refusal};
 
     use super::*;
     use crate::peers::codec::decode;
 
     /// The longest possible outcomes.
-    fn long_refusals(count: usize) -> Vec<Outcome> {
+    fn long_refusals(count: usize) -> Vec<Response> {
         let path = Path::parse(&format!("/{}", "x".repeat(255)).repeat(16)).expect("the longest name");
-        vec![Err(Refusal::ParentNotFound { path: path.clone(), parent: path }); count]
+        vec![Err(Refusal::ParentNotFound { path: path.clone(), parent: path }.into()); count]
     }
 
     /// All messages that carry these answers.
@@ -259,16 +261,19 @@ mod tests {
         assert!(
             parts.iter().rev().skip(1).all(|part| part.id == 7 && part.more) && !parts[parts.len() - 1].more
         );
-        let told = parts.iter().flat_map(|part| decode_outcomes(&part.outcomes).expect("a list"));
+        let told = parts.iter().flat_map(|part| decode_responses(&part.outcomes).expect("a list"));
         assert!(told.eq(list));
     }
 
     /// Guarantee G-3: short answers share a message, and each answer has at least one part.
     #[test]
     fn short_outcomes_share_a_message() {
-        let one = in_bounded_parts(1, &[Ok(Done::Done)]);
+        let one = in_bounded_parts(1, &[Ok(Reply::Plain(Done::Done))]);
         assert_eq!((one.len(), in_bounded_parts(2, &[]).len()), (1, 1));
-        assert_eq!(replies((0..1_000).flat_map(|id| in_bounded_parts(id, &[Ok(Done::Done)]))).len(), 1);
+        assert_eq!(
+            replies((0..1_000).flat_map(|id| in_bounded_parts(id, &[Ok(Reply::Plain(Done::Done))]))).len(),
+            1
+        );
     }
 
     /// A follower of an earlier version gets all outcomes at once. If they are too long for it, it is told
@@ -278,7 +283,7 @@ mod tests {
     fn a_follower_of_an_earlier_version_gets_no_message_that_it_cannot_take() {
         let list = long_refusals(1_000);
         let sent = whole(3, &list, Instant::now());
-        assert_eq!((decode_outcomes(&sent.outcomes), sent.more), (Ok(list), false));
+        assert_eq!((decode_responses(&sent.outcomes), sent.more), (Ok(list), false));
         let sent = whole(3, &long_refusals(4_000), Instant::now());
         let failure: ProposeError = decode(&sent.failure).expect("an error");
         assert!(sent.outcomes.is_empty() && matches!(failure, ProposeError::Deadline { .. }), "{failure}");

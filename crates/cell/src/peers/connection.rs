@@ -44,6 +44,8 @@ pub(crate) struct Local {
     /// Where each member with a host name was last found, also by an earlier process of this replica.
     pub(crate) found: watch::Sender<BTreeMap<ReplicaId, Target>>,
     pub(crate) machine: Arc<StateMachine>,
+    /// The last entry of the log that this process found on its disk.
+    pub(crate) inherited_index: u64,
     pub(crate) gossip: Gossip,
     pub(crate) leader_priority: AtomicU8,
     /// Notified when a link comes up, goes down, or is refused. Only one task may wait for this.
@@ -53,6 +55,13 @@ pub(crate) struct Local {
 impl Local {
     pub(crate) fn priority(&self) -> u8 {
         self.leader_priority.load(Ordering::Relaxed)
+    }
+
+    /// Whether some replica has been running at every moment since an entry was applied. A replica that has restarted learns
+    /// that from the others, so a rolling restart of a cell without writes is no restart of all replicas.
+    pub(crate) fn cell_has_run(&self) -> bool {
+        self.machine.last_batch.load(Ordering::Relaxed) > self.inherited_index
+            || self.gossip.cell_has_run.load(Ordering::Relaxed)
     }
 
     /// The id of this replica's history; 0 if it has none yet.

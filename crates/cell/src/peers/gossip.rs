@@ -1,6 +1,7 @@
-//! What probes tell about the cell besides the link: the progress of its backups, other cells of its name, and
-//! whether its leader loses packets.
+//! What probes tell about the cell besides the link: the progress of its backups, other cells of its name, whether
+//! its leader loses packets, and whether all replicas were down.
 
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bramah_wire::v1::PeerBackups;
@@ -31,6 +32,8 @@ pub(crate) struct Gossip {
     pub(crate) backups: Mutex<Option<BackupProgress>>,
     /// `None` if this replica has no memory limit.
     pub(crate) memory: Mutex<Option<Memory>>,
+    /// Another replica has said so. See [`Local::cell_has_run`](super::connection::Local::cell_has_run).
+    pub(super) cell_has_run: AtomicBool,
     namesake: Mutex<Option<(String, Instant)>>,
     lossy_leader: Mutex<Option<Instant>>,
 }

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_machine::internal::SetCapacity;
 use bramah_wire::v1::IntroduceReply;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -204,7 +205,13 @@ impl Link {
     /// `None` unless the member has reported a memory limit.
     pub(crate) fn memory(&self) -> Option<Memory> {
         let said = self.condition();
-        Some(Memory { capacity: said.capacity_bytes?, is_short: said.is_short_of_memory })
+        let is_limited_by_disk =
+            said.is_limited_by_disk.unwrap_or(SetCapacity::decode(said.capacity_bytes).is_of_disk);
+        Some(Memory {
+            capacity: said.capacity_bytes? & !1,
+            is_limited_by_disk,
+            is_short: said.is_short_of_memory,
+        })
     }
 
     /// The peer address at which the member was last found, or is expected.
@@ -337,6 +344,7 @@ impl Link {
         if reply.leads && reply.loses_packets {
             self.local.gossip.hear_of_lossy_leader();
         }
+        self.local.gossip.cell_has_run.fetch_or(reply.cell_has_run, std::sync::atomic::Ordering::Relaxed);
         if let Some(backups) = &reply.backups {
             self.local.gossip.hear_of_backups(backups, &self.local.world.clock);
         }

@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bramah_machine::internal::{Response, respond};
 use bramah_machine::keyspace::Effects;
-use bramah_machine::{Event, LogEntry, Outcome, Path, State};
+use bramah_machine::{Event, LogEntry, Path, State};
 use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, StoredMembershipOf};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{oneshot, watch};
@@ -291,14 +292,14 @@ impl StateMachine {
         &self,
         log_id: LogIdOf<TypeConfig>,
         entry: LogEntry,
-    ) -> (Vec<Outcome>, Vec<Event>) {
+    ) -> (Vec<Response>, Vec<Event>) {
         self.apply(log_id, |AppliedState { state, .. }| {
             let (mut events, mut effects) = (Vec::new(), self.no_effects());
             // The first entry of a new leader may have the time of the state, however long the election took.
             if entry.batch.time_ms >= state.time_ms() {
                 self.time_advanced.now();
             }
-            let outcomes = state.apply_entry(entry, log_id.leader_id.term, &mut events, &mut effects);
+            let outcomes = respond(state, entry, log_id.leader_id.term, &mut events, &mut effects);
             self.publish_effects(effects, state);
             (outcomes, events)
         })
@@ -309,11 +310,11 @@ impl StateMachine {
         &self,
         log_id: LogIdOf<TypeConfig>,
         entry: LogEntry,
-    ) -> (Vec<Outcome>, Vec<Event>) {
+    ) -> (Vec<Response>, Vec<Event>) {
         self.is_applying_long.send_replace(true);
         let (mut changed, mut effects, began) = (self.view().state, self.no_effects(), Instant::now());
         let mut events = Vec::new();
-        let outcomes = changed.apply_entry(entry, log_id.leader_id.term, &mut events, &mut effects);
+        let outcomes = respond(&mut changed, entry, log_id.leader_id.term, &mut events, &mut effects);
         let generation = |state: &State| state.node(&Path::root()).map(|root| root.content_generation);
         let is_new_history = generation(&changed) != self.read(generation);
         let replaced = self.apply(log_id, |AppliedState { state, .. }| {

@@ -4,7 +4,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use bramah_machine::{Outcome, SessionId, decode_outcomes};
+use bramah_machine::SessionId;
+use bramah_machine::internal::{Response, decode_responses};
 use bramah_wire::v1::{self, ForwardReply, ForwardRequest, ForwardedBatch, ForwardedOutcomes};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::error::SendError;
@@ -174,7 +175,7 @@ impl Forwarders {
 /// A submission that the leader has, and the outcomes that have arrived for it.
 struct Sent {
     submission: Submission,
-    outcomes: Vec<Outcome>,
+    outcomes: Vec<Response>,
     /// The spans of traced requests. They end when this is dropped.
     _spans: Vec<OpenSpan>,
 }
@@ -281,7 +282,7 @@ impl Unanswered {
     /// Answers the callers of a submission once the outcomes of all its requests have arrived.
     fn take_outcomes(&mut self, mut sent: Sent, answer: &ForwardedOutcomes) -> Result<(), Status> {
         let count = sent.submission.count as usize;
-        let list = decode_outcomes(&answer.outcomes).unwrap_or_default();
+        let list = decode_responses(&answer.outcomes).unwrap_or_default();
         let came = list.len();
         sent.outcomes.extend(list);
         match answer.more {

@@ -27,5 +27,5 @@ pub(crate) use forward::Forwarders;
 pub(crate) use intake::{BarrierRequest, Intake};
 pub(crate) use proposer::{ProposedBatches, Proposer, WaitingRequests};
 pub(crate) use read_index::ReadIndexes;
-pub use submission::{Done, Outcomes, Requests, Submission};
+pub use submission::{Done, Outcomes, Requests, Respond, Responses, Submission};
 pub(crate) use traced::Traced;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bramah_machine::internal::{BeginTimeline, LAPSE_VERSION, are_remedies};
+use bramah_machine::internal::{BeginTimeline, LAPSE_VERSION, LogEntry, Response, are_remedies, respond};
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{
-    BatchBuilder, HISTORY_VERSION, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, Outcome, State, max_batch_bytes,
+    BatchBuilder, HISTORY_VERSION, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, State, max_batch_bytes,
 };
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -44,7 +44,7 @@ enum BatchFailure {
 }
 
 /// The index of an entry, its outcomes, and how long they took.
-type Executed = (u64, Vec<Outcome>, Duration);
+type Executed = (u64, Vec<Response>, Duration);
 
 /// The number of a batch, and what became of it.
 type Settled = (u64, Passed, Result<Executed, BatchFailure>);
@@ -119,8 +119,6 @@ pub(crate) struct Proposer {
     pub(crate) proposed: ProposedBatches,
     /// The id of the timeline that this process begins when it first leads.
     pub(crate) timeline: u64,
-    /// The last entry of the log that this process found on its disk.
-    pub(crate) inherited_index: u64,
     /// Nothing is proposed or forwarded before this, because openraft or the leader has just refused
     /// something.
     pub(crate) pause_until: Instant,
@@ -337,16 +335,17 @@ impl Proposer {
     }
 
     /// The outcomes if the batch were applied to the present state. See [`Bug::AnswerBeforeCommit`].
-    fn guess(&self, batch: &EncodedBatch, term: u64) -> Vec<Outcome> {
+    fn guess(&self, batch: &EncodedBatch, term: u64) -> Vec<Response> {
         let mut state = self.machine.view().state;
-        state.apply_batch(&batch.0, term, &mut Vec::new()).unwrap_or_default()
+        let apply = |entry| respond(&mut state, entry, term, &mut Vec::new(), &mut Default::default());
+        LogEntry::decode(&batch.0).map(apply).unwrap_or_default()
     }
 
     /// Each batch begins the timeline of this process until one has been applied, so no change can come before that.
     fn begin_batch(&self) -> BatchBuilder {
         let (mut builder, id) = (BatchBuilder::new(), self.timeline);
         if self.machine.read(|state| state.version() >= LAPSE_VERSION && !state.timelines().contains(id)) {
-            let after_restart = self.machine.last_batch.load(Ordering::Relaxed) <= self.inherited_index;
+            let after_restart = !self.links.local.cell_has_run();
             let begin = Requests::of_tagged(&BeginTimeline { id, after_restart });
             let pushed = begin.and_then(|begin| builder.push_all_encoded(1, &begin.encoded));
             pushed.expect("an empty batch has room for a number");
@@ -514,7 +513,7 @@ fn unexpired(batch: Vec<(u32, Option<Submission>)>) -> impl Iterator<Item = Subm
     batch.into_iter().filter_map(|(_, submission)| submission)
 }
 
-fn deliver_outcomes(batch: Vec<(u32, Option<Submission>)>, outcomes: Vec<Outcome>) {
+fn deliver_outcomes(batch: Vec<(u32, Option<Submission>)>, outcomes: Vec<Response>) {
     let mut outcomes = outcomes.into_iter();
     for (count, submission) in batch {
         let own = outcomes.by_ref().take(count as usize).collect();

@@ -1,6 +1,6 @@
 //! Encoded requests that are handed to the cell together, and answered together by a callback.
 
-use bramah_machine::internal::{Tagged, encode_tagged};
+use bramah_machine::internal::{Response, Tagged, encode_tagged, released};
 use bramah_machine::{BatchError, Conditions, Identity, Outcome, Request, append_to_run};
 use bramah_wire::trace_context::TraceContext;
 use bytes::Bytes;
@@ -24,6 +24,25 @@ pub struct Outcomes {
     pub tried_before: bool,
 }
 
+/// The same as [`Done`], with all that the state machine has said.
+pub type Respond = Box<dyn FnOnce(Result<Responses, ProposeError>) + Send>;
+
+/// The same as [`Outcomes`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "internal")]
+pub struct Responses {
+    /// One for each request, in their order.
+    pub list: Vec<Response>,
+    /// See [`Outcomes::tried_before`].
+    pub tried_before: bool,
+}
+
+impl From<Responses> for Outcomes {
+    fn from(Responses { list, tried_before }: Responses) -> Outcomes {
+        Outcomes { list: list.into_iter().map(released).collect(), tried_before }
+    }
+}
+
 /// Requests that go into one log entry together.
 pub struct Submission {
     /// For each request its length as `u32` and its encoding, as in a log entry.
@@ -41,7 +60,7 @@ pub struct Submission {
     /// An earlier try may have executed it, and its answer was lost.
     pub(crate) tried_before: bool,
     pub(crate) traced: Traced,
-    pub(crate) done: Done,
+    pub(crate) done: Respond,
 }
 
 impl Submission {
@@ -56,8 +75,8 @@ impl Submission {
     }
 
     /// Gives the caller the outcomes.
-    pub(crate) fn succeed(self, list: Vec<Outcome>) {
-        (self.done)(Ok(Outcomes { list, tried_before: self.tried_before }));
+    pub(crate) fn succeed(self, list: Vec<Response>) {
+        (self.done)(Ok(Responses { list, tried_before: self.tried_before }));
     }
 
     /// After a try that may have executed it: the same for another try if that is safe. Otherwise it fails with this error.
@@ -149,6 +168,10 @@ impl Requests {
 
     /// Makes them ready for [`Cell::submit`](crate::Cell::submit).
     pub fn submission(self, deadline: Instant, done: Done) -> Submission {
+        self.submission_to(deadline, Box::new(|responses| done(responses.map(Outcomes::from))))
+    }
+
+    pub(crate) fn submission_to(self, deadline: Instant, done: Respond) -> Submission {
         use bramah_machine::planted;
         Submission {
             requests: self.encoded.into(),

@@ -26,6 +26,7 @@ mod released;
 mod repair;
 mod healing;
 mod replication;
+mod restarts;
 mod slow_disks;
 mod snapshots;
 mod stopping;

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::client::Client;
 use super::files::{Deleted, deleted};
 use super::request::{Request, Target};
+use crate::embargo::WithheldLocks;
 use crate::error::Error;
 use crate::node::AclNames;
 
@@ -79,8 +80,12 @@ pub struct LockInfo {
     pub holder_count: u64,
     /// The number of waiting handles.
     pub waiter_count: u64,
-    /// The remaining lock-delay.
+    /// The remaining lock-delay, or how long the lock is still withheld.
     pub delay_left_ms: u64,
+    /// Why and until when the lock is withheld, or empty.
+    pub withheld: String,
+    #[serde(skip)]
+    pub(crate) has_moved: bool,
 }
 
 /// One page of locks, ordered by path.
@@ -91,6 +96,8 @@ pub struct LockPage {
     pub locks: Vec<LockInfo>,
     /// Whether there are more locks after these.
     pub more: bool,
+    /// Where the cell grants no locks for the time being, as far as that concerns the listing.
+    pub withheld: Vec<WithheldLocks>,
 }
 
 /// A summary of one session, which may belong to any client.
@@ -143,6 +150,8 @@ impl From<v1::LockInfo> for LockInfo {
             holder_count: lock.holder_count,
             waiter_count: lock.waiter_count,
             delay_left_ms: lock.delay_left_ms,
+            withheld: lock.withheld,
+            has_moved: lock.has_moved,
         }
     }
 }
@@ -326,8 +335,9 @@ impl Client {
 
 fn locks(outcome: Outcome) -> Result<LockPage, Error> {
     match outcome {
-        Outcome::Locks(v1::LockPage { locks, more }) => {
-            Ok(LockPage { locks: locks.into_iter().map(LockInfo::from).collect(), more })
+        Outcome::Locks(v1::LockPage { locks, more, withheld }) => {
+            let withheld = withheld.into_iter().map(WithheldLocks::from).collect();
+            Ok(LockPage { locks: locks.into_iter().map(LockInfo::from).collect(), more, withheld })
         }
         _ => Err(Error::unexpected("list locks")),
     }

@@ -190,7 +190,7 @@ impl OpenRequest {
             .queue
             .call(self.operation(place.sent(), within.as_ref()), attempt.time_left(), within)
             .await?;
-        let Outcome::NodeOpened(v1::NodeOpened { handle, instance, created, lock_generation }) =
+        let Outcome::NodeOpened(v1::NodeOpened { handle, instance, created, lock_generation, has_moved }) =
             answered.outcome
         else {
             return Err(Error::unexpected("open"));
@@ -201,7 +201,7 @@ impl OpenRequest {
         let acquired = self.acquires.filter(|_| lock_generation != 0);
         acquired.into_iter().for_each(|shared| lock_state.opened_holding(lock_generation, shared));
         let may_have_lost = client.shared.handles.open(&lock_state) != misses && acquired.is_some();
-        let names_cell = client.sequencers_name_cell();
+        let names_cell = self.client.sequencers_name_cell(&client, has_moved);
         let handle = Handle { client, lock_state, created, names_cell };
         if !may_have_lost {
             return Ok(handle);
@@ -221,9 +221,11 @@ impl IntoFuture for OpenRequest {
 }
 
 impl Client {
-    /// Whether new sequencers of this session name their cell. Those of a cell that knows no other keep their short form.
-    pub(crate) fn sequencers_name_cell(&self) -> bool {
-        self.cells.has_others() || self.shared.view.lock().has_map
+    /// Whether the sequencers of a node name the cell of its `owner`. They keep their short form if that knows no other, or if
+    /// the node has moved to this client's own cell (guarantee L-11).
+    pub(crate) fn sequencers_name_cell(&self, owner: &Client, has_moved: bool) -> bool {
+        let is_own = Arc::ptr_eq(&self.shared, &owner.shared);
+        !(has_moved && is_own) && (owner.cells.has_others() || owner.shared.view.lock().has_map)
     }
 
     /// The path in a sequencer of this session.

@@ -101,18 +101,14 @@ impl LockRequest {
             WaitLimit::Unlimited => self.client.despite_outages(|| self.open()).await?,
             _ => self.open().await?,
         };
-        let acquired = match self.wait_limit {
-            WaitLimit::Unlimited => Some(handle.acquire(self.mode).await?),
-            WaitLimit::NoWait => handle.try_acquire(self.mode).await?,
-            WaitLimit::AtMost(limit) => handle.acquire_within(self.mode, limit).await?,
-        };
-        let path = handle.path();
-        match acquired {
-            Some(sequencer) => Ok(Lock { handle, sequencer }),
-            None => {
-                Err(Error::LockHeld { message: format!("the lock of {path} could not be acquired in time") })
+        let sequencer = match self.wait_limit {
+            WaitLimit::Unlimited => handle.acquire(self.mode).await?,
+            WaitLimit::NoWait => handle.take(self.mode, false, false).await?,
+            WaitLimit::AtMost(limit) => {
+                handle.acquire_within(self.mode, limit).await?.ok_or_else(|| handle.not_in_time())?
             }
-        }
+        };
+        Ok(Lock { handle, sequencer })
     }
 
     async fn open(&self) -> Result<Handle, Error> {

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::client::OUTAGE_PAUSE;
 use super::handle::Handle;
 use super::sequencer::Sequencer;
+use crate::embargo::Told;
 use crate::error::Error;
 use crate::session::lock_state::{LockPhase, LostReason, NextStep};
 use crate::session::queue::TaskRequest;
@@ -91,8 +92,7 @@ impl Handle {
     }
 
     async fn wait(&self, mode: LockMode, outlasts_outages: bool) -> Result<Sequencer, Error> {
-        // `take` returns no lock only if it may not wait.
-        self.take(mode, true, outlasts_outages).await?.ok_or_else(|| Error::unexpected("acquire"))
+        self.take(mode, true, outlasts_outages).await
     }
 
     /// Acquires the lock without waiting. Returns `None` if the lock is not available, or if this handle is
@@ -101,7 +101,10 @@ impl Handle {
     /// # Errors
     /// The errors of [`Handle::acquire`].
     pub async fn try_acquire(&self, mode: LockMode) -> Result<Option<Sequencer>, Error> {
-        self.take(mode, false, false).await
+        match self.take(mode, false, false).await {
+            Err(Error::LockHeld { .. }) => Ok(None),
+            taken => taken.map(Some),
+        }
     }
 
     /// Like [`Handle::acquire`], with a timeout. If the timeout expires, this cancels the wait and returns
@@ -117,12 +120,21 @@ impl Handle {
         }
     }
 
-    async fn take(
+    /// The error of a wait that has run out.
+    pub(crate) fn not_in_time(&self) -> Error {
+        let why = self.lock_state.now().embargo.and_then(Told::text).map(|why| format!(": it is {why}"));
+        let message =
+            format!("the lock of {} could not be acquired in time{}", self.path(), why.unwrap_or_default());
+        Error::LockHeld { message }
+    }
+
+    /// Without `wait`, it fails with [`Error::LockHeld`] unless the lock is free.
+    pub(super) async fn take(
         &self,
         mode: LockMode,
         wait: bool,
         outlasts_outages: bool,
-    ) -> Result<Option<Sequencer>, Error> {
+    ) -> Result<Sequencer, Error> {
         let shared = mode == LockMode::Shared;
         self.lock_state.check()?;
         self.lock_state.add_waiter(shared)?;
@@ -136,11 +148,10 @@ impl Handle {
                 NextStep::Held(_) => {
                     if let Some((generation, shared)) = self.lock_state.take_lock() {
                         waiter.has_lock = true;
-                        return Ok(Some(self.held(generation, shared)));
+                        return Ok(self.held(generation, shared));
                     }
                 }
                 NextStep::Request(number) => match self.request_lock(number, shared, wait).await {
-                    Err(Error::LockHeld { .. }) if !wait => return Ok(None),
                     // The caller still waits, so a request that has arrived keeps its place in the queue.
                     Err(error) if outlasts_outages && error.is_outage() => {
                         self.client.runtime().run(async { sleep(OUTAGE_PAUSE).await }).await;
@@ -151,7 +162,7 @@ impl Handle {
                     // This cannot fail, because the sender is part of the lock state.
                     let _ = changes.changed().await;
                 }
-                NextStep::Wait => return Ok(None),
+                NextStep::Wait => return Err(self.not_in_time()),
             }
         }
     }

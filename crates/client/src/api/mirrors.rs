@@ -212,7 +212,7 @@ pub struct MirrorComparison {
     pub only_at_source: u64,
     /// How many both have, with different contents.
     pub changed: u64,
-    /// The first 100 of all these, by their names in this cell.
+    /// The first 100 of all these, or those that [`Client::list_differences`] was asked for, by their names in this cell.
     pub first: Vec<(String, MirrorSide)>,
 }
 
@@ -227,6 +227,33 @@ pub enum MirrorSide {
     Here,
     /// Only in the other cell.
     Source,
+}
+
+impl MirrorComparison {
+    fn from_wire(reply: ChangeReply) -> Self {
+        let sides = reply.sides().map(|side| match side {
+            wire::Side::Both => MirrorSide::Both,
+            wire::Side::Here => MirrorSide::Here,
+            wire::Side::AtSource => MirrorSide::Source,
+        });
+        let names = reply.differing.iter().map(|name| String::from_utf8_lossy(name).into_owned());
+        let first = names.zip(sides).collect();
+        let ChangeReply { differences, only_here, only_at_source, .. } = reply;
+        let changed = differences.unwrap_or(0).saturating_sub(only_here).saturating_sub(only_at_source);
+        Self { only_here, only_at_source, changed, first }
+    }
+}
+
+/// A cell that mirrors data of this one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Follower {
+    /// Its name.
+    pub cell: String,
+    /// What it mirrored when it was last heard, as far as the caller may read that.
+    pub mirrors: Vec<Mirrored>,
+    /// Whether it is in the list of cells.
+    pub listed: bool,
 }
 
 pub(super) fn change(verb: Verb, target: &Mirrored, source: Option<(&str, &Mirrored)>) -> ChangeRequest {
@@ -258,6 +285,27 @@ impl Client {
     /// If no replica answers before the deadline.
     pub async fn mirrors(&self) -> Result<Vec<MirrorStatus>, Error> {
         Ok(self.list_mirrors("").await?.mirrors.into_iter().map(MirrorStatus::from_wire).collect())
+    }
+
+    /// The cells that mirror data of this one. One that is gone stays until it is [removed](Client::remove_cell).
+    ///
+    /// # Errors
+    /// As [`Client::mirrors`].
+    pub async fn followers(&self) -> Result<Vec<Follower>, Error> {
+        let follower = |wire::Follower { cell, scopes, listed }| Follower {
+            cell,
+            mirrors: scopes.into_iter().map(Some).map(Mirrored::from_wire).collect(),
+            listed,
+        };
+        Ok(self.list_mirrors("").await?.followers.into_iter().map(follower).collect())
+    }
+
+    /// Drops what the cell knows of another one that holds data of it.
+    pub(super) async fn forget_cell(&self, name: &str) -> Result<(), Error> {
+        let source = Some(wire::Source { cell: name.to_owned(), scope: None });
+        self.send_change(ChangeRequest { verb: Verb::ForgetCell.into(), source, ..Default::default() })
+            .await
+            .map(drop)
     }
 
     pub(super) async fn list_mirrors(&self, other_cell: &str) -> Result<wire::MirrorList, Error> {
@@ -331,21 +379,39 @@ impl Client {
         target: &Mirrored,
         source: Option<(&str, &Mirrored)>,
     ) -> Result<MirrorComparison, Error> {
-        let reply = self.send_change(change(Verb::Compare, target, source)).await?;
-        let sides = reply.sides().map(|side| match side {
-            wire::Side::Both => MirrorSide::Both,
-            wire::Side::Here => MirrorSide::Here,
-            wire::Side::AtSource => MirrorSide::Source,
+        self.send_change(change(Verb::Compare, target, source)).await.map(MirrorComparison::from_wire)
+    }
+
+    /// The same with all names, or with all of one side, in their order. Each 3 MiB of names take another comparison. Replicas of
+    /// the releases 0.1.0 give only the first 100.
+    ///
+    /// # Errors
+    /// As [`Client::compare_mirror`].
+    pub async fn list_differences(
+        &self,
+        target: &Mirrored,
+        source: Option<(&str, &Mirrored)>,
+        side: Option<MirrorSide>,
+    ) -> Result<MirrorComparison, Error> {
+        let wire_side = side.map(|side| match side {
+            MirrorSide::Both => wire::Side::Both.into(),
+            MirrorSide::Here => wire::Side::Here.into(),
+            MirrorSide::Source => wire::Side::AtSource.into(),
         });
-        let first = reply
-            .differing
-            .iter()
-            .map(|name| String::from_utf8_lossy(name).into_owned())
-            .zip(sides)
-            .collect();
-        let ChangeReply { differences, only_here, only_at_source, .. } = reply;
-        let changed = differences.unwrap_or(0).saturating_sub(only_here).saturating_sub(only_at_source);
-        Ok(MirrorComparison { only_here, only_at_source, changed, first })
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let page = Some(wire::DifferencePage { after, side: wire_side });
+            let reply =
+                self.send_change(ChangeRequest { page, ..change(Verb::Compare, target, source) }).await?;
+            after = reply.differing.last().filter(|_| reply.more()).cloned();
+            let mut comparison = MirrorComparison::from_wire(reply);
+            all.extend(
+                comparison.first.drain(..).filter(|(_, found)| side.is_none_or(|side| side == *found)),
+            );
+            if after.is_none() {
+                return Ok(MirrorComparison { first: all, ..comparison });
+            }
+        }
     }
 
     /// Tells what [`Client::promote_mirror`] would return, and changes nothing.
@@ -397,6 +463,7 @@ impl Client {
             | Verb::Promote
             | Verb::TakeOver
             | Verb::Rejoin
+            | Verb::ForgetCell
             | Verb::Resync => Repeat::IfNotDone,
         };
         let request = |deadline_ms| ChangeRequest { deadline_ms, ..request.clone() };

@@ -166,9 +166,21 @@ impl Client {
     /// [`Error::NotFound`]; [`Error::InvalidArgument`] if it is still in use; [`Error::PermissionDenied`].
     pub async fn remove_cell(&self, name: &str) -> Result<(), Error> {
         let mut local = self.party(LOCAL).await?;
-        local.map.cell(name).ok_or_else(|| Error::NotFound { message: unknown_cell(name) })?;
+        if local.map.cell(name).is_none() {
+            return self.forget_cell(name).await.map_err(|error| match error {
+                // The second comes from a replica of an earlier release.
+                Error::NotFound { .. } | Error::InvalidArgument { .. } => {
+                    Error::NotFound { message: unknown_cell(name) }
+                }
+                error => error,
+            });
+        }
         local.map.cells.retain(|cell| cell.name != name);
         local.write().await?;
+        match self.forget_cell(name).await {
+            Ok(()) | Err(Error::NotFound { .. } | Error::InvalidArgument { .. }) => {}
+            Err(error) => return Err(unfinished(error)),
+        }
         self.cell_map().await.map(drop).map_err(unfinished)
     }
 

@@ -160,7 +160,11 @@ fn merge(operation: &Operation, parts: Vec<Outcome>) -> Option<Outcome> {
         (Operation::ListLocks(list), Outcome::Locks(all), Outcome::Locks(part)) => {
             let pages = [(all.locks, all.more), (part.locks, part.more)];
             let (locks, more) = merge_pages(pages, or(list.limit, 100), |lock| &lock.path);
-            Some(Outcome::Locks(v1::LockPage { locks, more }))
+            Some(Outcome::Locks(v1::LockPage {
+                locks,
+                more,
+                withheld: [all.withheld, part.withheld].concat(),
+            }))
         }
         _ => None,
     })

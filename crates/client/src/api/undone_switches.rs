@@ -98,7 +98,7 @@ impl Client {
         self.send_change(ChangeRequest { verb: Verb::LiftFence.into(), ..Default::default() }).await.map(drop)
     }
 
-    /// Ends the wait of etcd's locks for holders from before a restore, a rollback or a promotion. Make sure that those have stopped.
+    /// Shortens a longer lock-delay of etcd's locks to two minutes. Make sure that the former holders have stopped.
     ///
     /// # Errors
     /// As [`Client::lift_fence`].

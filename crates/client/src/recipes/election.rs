@@ -129,10 +129,11 @@ impl Election {
         let Some((term, value)) = parse(&file.contents) else { return Ok(None) };
         let path = self.client.canonical(&self.path);
         let lock = locks?.locks.into_iter().find(|lock| lock.path == path && lock.generation == term);
+        let has_moved = lock.as_ref().is_some_and(|lock| lock.has_moved);
         let holder = lock.and_then(|lock| lock.holders.into_iter().next());
         let Some(holder) = holder else { return Ok(None) };
         let owner = self.client.known_session_for(&self.path);
-        let path = owner.lock_name(&path, owner.sequencers_name_cell());
+        let path = owner.lock_name(&path, self.client.sequencers_name_cell(&owner, has_moved));
         let sequencer = Sequencer { path, instance: file.stat.instance, generation: term, shared: false };
         Ok(Some(Elected { term, value, session: holder.session, sequencer }))
     }

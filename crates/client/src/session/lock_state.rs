@@ -58,6 +58,7 @@ use bramah_wire::v1::operation::Operation as Op;
 use bramah_wire::v1::outcome::Outcome;
 use tokio::sync::watch;
 
+use crate::embargo::Told;
 use crate::error::Error;
 
 /// A call that became necessary because of what the cell said, and the handle through which to make it.
@@ -127,6 +128,8 @@ pub(crate) struct State {
     pub(crate) poisoned: bool,
     pub(crate) ended: Option<Ended>,
     pub(crate) lost: Option<LostReason>,
+    /// The embargo for which the handle waits.
+    pub(crate) embargo: Option<Told>,
 }
 
 /// What a caller who wants the lock has to do next.
@@ -167,6 +170,7 @@ impl LockState {
             poisoned: false,
             ended: None,
             lost: None,
+            embargo: None,
         };
         Self {
             session,
@@ -354,7 +358,7 @@ impl LockState {
         let LockPhase::Requested { possibly_granted } = state.phase else {
             return self.release_unwanted(state);
         };
-        match handle_state_in(answer) {
+        match handle_state_in(answer).inspect(|reported| self.note_embargo(state, reported)) {
             Ok(reported) => match reported.place() {
                 Place::Holding | Place::Waiting if state.unconfirmed => {
                     return Some(self.request_current_state(state));
@@ -372,6 +376,13 @@ impl LockState {
             Err(_) => state.phase = LockPhase::Idle,
         }
         self.release_unwanted(state)
+    }
+
+    fn note_embargo(&self, state: &mut State, reported: &v1::HandleState) {
+        state.embargo = reported.embargo.map(|embargo| Told(embargo, tokio::time::Instant::now()));
+        if let Some(why) = state.embargo.and_then(Told::text) {
+            tracing::warn!("the lock {} is {why}", self.path);
+        }
     }
 
     fn cancelled(&self, state: &mut State, answer: &Result<Outcome, Error>) -> Option<Op> {
@@ -434,6 +445,7 @@ impl LockState {
                     .or_else(|| self.release_unwanted(state))
             }
             Place::Waiting => {
+                self.note_embargo(state, &reported);
                 state.unconfirmed &= state.phase != LockPhase::Waiting;
                 if state.expects_nothing() {
                     state.phase = LockPhase::Waiting;

@@ -307,7 +307,7 @@ impl World {
             holders: node.holders.iter().map(party).collect(),
             ..Default::default()
         });
-        Outcome::Locks(v1::LockPage { locks: lock.into_iter().collect(), more: false })
+        Outcome::Locks(v1::LockPage { locks: lock.into_iter().collect(), ..Default::default() })
     }
 
     fn open_node(&mut self, session: u64, open: &v1::OpenNode) -> Outcome {
@@ -326,6 +326,7 @@ impl World {
             self.acquire(handle, open.shared, false);
         }
         Outcome::NodeOpened(v1::NodeOpened {
+            has_moved: false,
             handle,
             instance: self.nodes[&open.path].instance,
             created,

@@ -33,7 +33,7 @@ const OUTDATED: u8 = 0xfd;
 pub struct Reliance {
     /// The client addresses of the replicas.
     pub replicas: Vec<String>,
-    /// For how many seconds clients may trust the locks of a cell that has stopped.
+    /// For how many seconds clients may trust the locks of a cell that has stopped. Only `unfence` of earlier releases waits by it.
     pub lock_ttl: u64,
     /// Whether the standby has ended, so that etcd may lack any number of writes.
     pub is_outdated: bool,

@@ -6,8 +6,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::Right;
+use crate::embargo::{Locked, Notice, longest};
+use crate::failure::Failure;
 use crate::handle::{Handle, Place};
 use crate::lock::{MAX_WAITERS, ReleaseCause};
+use crate::reply::Reply;
+use crate::response::Response;
 use crate::{Answer, Event, HandleId, Outcome, Refusal, Sequencer, SessionId, State};
 
 /// Acquires the lock of a node, or joins its queue.
@@ -52,7 +56,7 @@ pub struct SetSequencer {
 }
 
 impl Acquire {
-    pub(crate) fn apply(self, state: &mut State, session: SessionId, events: &mut Vec<Event>) -> Outcome {
+    pub(crate) fn apply(self, state: &mut State, session: SessionId, events: &mut Vec<Event>) -> Response {
         let (handle, _) = state.through_handle(session, self.handle, Right::Write)?;
         let handle = handle.clone();
         let who = (session, self.handle);
@@ -62,8 +66,8 @@ impl Acquire {
                 Err(state.lock_held(&handle))
             }
             // A caller repeats this command because it does not know the answer.
-            _ if self.shared == state.is_shared(&handle) => Ok(state.place_of(who)),
-            _ => Err(Refusal::LockInUse { path: handle.path.clone(), handle: self.handle }),
+            _ if self.shared == state.is_shared(&handle) => Ok(state.explained_place(who, &handle)),
+            _ => Err(Refusal::LockInUse { path: handle.path.clone(), handle: self.handle }.into()),
         }
     }
 
@@ -73,11 +77,9 @@ impl Acquire {
         who: crate::lock::HandleKey,
         handle: &Handle,
         events: &mut Vec<Event>,
-    ) -> Outcome {
-        if let Some((cell, scope)) = state.claims.dispute_at(&handle.path) {
-            return Err(Refusal::invalid(format!(
-                "the cell {cell} has taken over {scope}, and grants its locks; use that cell, or run `bramah cell resume` here"
-            )));
+    ) -> Response {
+        if let Some(notice) = state.notice_for(handle).filter(|it| it.embargo.refuses()) {
+            return Err(Failure::Withheld { path: handle.path.clone(), waiters: 0, notice });
         }
         if !state.try_acquire(who, handle, self.shared, events) {
             if !self.wait {
@@ -85,11 +87,11 @@ impl Acquire {
             }
             let (_, waiters) = state.holders_and_waiters(handle.instance);
             if waiters >= MAX_WAITERS as u64 {
-                return Err(Refusal::TooManyWaiters { path: handle.path.clone(), waiters });
+                return Err(Refusal::TooManyWaiters { path: handle.path.clone(), waiters }.into());
             }
             state.enqueue(who, handle, self.shared, events);
         }
-        Ok(state.place_of(who))
+        Ok(state.explained_place(who, handle))
     }
 }
 
@@ -157,9 +159,24 @@ impl State {
         lock.map_or((0, 0), |lock| (lock.holders.len() as u64, lock.waiters.len() as u64))
     }
 
-    fn lock_held(&self, handle: &Handle) -> Refusal {
-        let (holders, waiters) = self.holders_and_waiters(handle.instance);
-        Refusal::LockHeld { path: handle.path.clone(), holders, waiters }
+    fn notice_for(&self, handle: &Handle) -> Option<Box<Notice>> {
+        longest(self.embargoes.on(Locked::Node(&handle.path))).map(|it| Box::new(self.notice(it.clone())))
+    }
+
+    fn lock_held(&self, handle: &Handle) -> Failure {
+        let (path, (holders, waiters)) = (handle.path.clone(), self.holders_and_waiters(handle.instance));
+        match self.notice_for(handle).filter(|it| holders == 0 && !it.embargo.refuses()) {
+            Some(notice) => Failure::Withheld { path, waiters, notice },
+            None => Refusal::LockHeld { path, holders, waiters }.into(),
+        }
+    }
+
+    /// The same as [`State::place_of`], with the embargo for which the handle waits (guarantee L-10).
+    fn explained_place(&self, who: crate::lock::HandleKey, handle: &Handle) -> Reply {
+        match (self.place_of(who), self.notice_for(handle)) {
+            (Answer::LockWaiting { waiters }, Some(notice)) => Reply::Withheld { waiters, notice },
+            (answer, _) => Reply::Plain(answer),
+        }
     }
 
     /// The relation of a handle to its lock, as an answer.

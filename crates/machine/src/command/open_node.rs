@@ -6,12 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Acquire;
 use crate::acl::AclNames;
 use crate::handle::{Handle, Mode, Place};
 use crate::lock::ReleaseCause;
 use crate::node::{Kind, NewNode};
-use crate::version::LAPSE_VERSION;
 use crate::{
     Answer, Change, Event, HandleId, Invalid, MAX_CONTENTS_BYTES, MAX_LOCK_DELAY_MS, NodeKind, Outcome, Path,
     Refusal, SessionId, State,
@@ -74,39 +72,8 @@ pub struct RevokeHandle {
     pub handle: HandleId,
 }
 
-/// No handle has these numbers. As [`OpenNode::within`] they ask for the lock, exclusive or shared, because the released type cannot
-/// get a field, and everything that examines requests must treat this one as an opening.
-const ACQUIRING: [HandleId; 2] = [HandleId(u64::MAX), HandleId(u64::MAX - 1)];
-
-#[doc(hidden)]
-impl OpenNode {
-    /// Also acquires the lock if it is free, from cell version 6 on. The answer is then that of a transaction with both answers.
-    #[must_use]
-    pub fn acquiring(self, shared: bool) -> OpenNode {
-        OpenNode { within: self.within.or(Some(ACQUIRING[usize::from(shared)])), ..self }
-    }
-
-    /// Whether the lock is to be shared, if the command asks for it.
-    pub fn acquires(&self) -> Option<bool> {
-        ACQUIRING.iter().position(|mark| self.within == Some(*mark)).map(|index| index == 1)
-    }
-}
-
 impl OpenNode {
     pub(crate) fn apply(self, state: &mut State, session: SessionId, events: &mut Vec<Event>) -> Outcome {
-        let Some(shared) = self.acquires().filter(|_| state.version >= LAPSE_VERSION) else {
-            return self.only_open(state, session, events);
-        };
-        let opened = OpenNode { within: None, ..self }.only_open(state, session, events)?;
-        let Answer::NodeOpened { handle, .. } = opened else { return Ok(opened) };
-        // The client learns why it cannot have the lock when it asks for it again.
-        Ok(match (Acquire { handle, shared, wait: false }).apply(state, session, events) {
-            Ok(acquired) => Answer::Txn { held: true, answers: vec![opened, acquired] },
-            Err(_) => opened,
-        })
-    }
-
-    fn only_open(self, state: &mut State, session: SessionId, events: &mut Vec<Event>) -> Outcome {
         self.check()?;
         self.check_within(state, session)?;
         state.check_room_for_handle(session)?;

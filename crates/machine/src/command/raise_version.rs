@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::version::LAPSE_VERSION;
+use crate::version::{EMBARGO_VERSION, LAPSE_VERSION};
 use crate::{Answer, History, Invalid, NEWEST_VERSION, Outcome, Refusal, State};
 
 /// Raises the cell version, beginning within this entry. The leader sends it once every member supports the
@@ -37,6 +37,9 @@ impl RaiseVersion {
         }
         if self.to >= LAPSE_VERSION {
             state.lift_unenforced_fence();
+        }
+        if state.version < EMBARGO_VERSION && self.to >= EMBARGO_VERSION {
+            state.leave_version_6();
         }
         state.version = state.version.max(self.to);
         state.follow_root_generation();

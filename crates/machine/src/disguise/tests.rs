@@ -5,7 +5,7 @@ use bramah_fuzz::within_bytes;
 use super::*;
 use crate::Principal;
 use crate::mirror::{Action, Scope};
-use crate::testing::{key, numbered, path, set};
+use crate::testing::*;
 
 fn known(key: Option<&str>) -> Identity {
     Identity::Known { principal: Principal::superuser(), key: key.map(Vec::from) }
@@ -19,8 +19,16 @@ fn requests_are_decoded_to_their_real_sender_and_op() {
     let (session, mirror) = (numbered(SessionId(1), 2, 1), || Op::Mirror(Box::new(remove.clone())));
     let map = WriteMap { text: "self east 1".into(), if_generation: Some(3) };
     for (request, sender, op) in [
-        (Request::set_capacity(Some(9)), Identity::Anonymous, Op::SetCapacity(Some(9))),
-        (Request::set_capacity(None), Identity::Anonymous, Op::SetCapacity(None)),
+        (
+            Request::set_capacity(Some(9)),
+            Identity::Anonymous,
+            Op::SetCapacity(SetCapacity { bytes: Some(9), is_of_disk: true }),
+        ),
+        (
+            Request::set_capacity(None),
+            Identity::Anonymous,
+            Op::SetCapacity(SetCapacity { bytes: None, is_of_disk: false }),
+        ),
         (raise(5), Identity::Anonymous, Op::NameHistory { raise: RaiseVersion { to: 5 }, id: 7 }),
         (request(key("k"), CellMap::write(map.text.clone(), 3)), key("k"), Op::WriteMap(map)),
         (request(known(Some("k")), remove.clone().into()), known(None), mirror()),
@@ -67,8 +75,9 @@ fn replies_travel_as_counters() {
     let answer = Answer::Counter { value: 5, revision: 9 };
     assert_eq!(Answer::from(Reply::LeaseRenewed(renewal)), answer);
     assert_eq!(Answer::from(Reply::MirrorEnded(end)), answer);
-    assert_eq!((Renewal::of(&answer), MirrorEnd::of(&answer)), (Some(renewal), Some(end)));
-    assert_eq!((Renewal::of(&Answer::Done), MirrorEnd::of(&Answer::Done)), (None, None));
+    let reply = Reply::Plain(answer);
+    assert_eq!((Renewal::of(&reply), MirrorEnd::of(&reply)), (Some(renewal), Some(end)));
+    assert_eq!((Renewal::of(&Reply::DONE), MirrorEnd::of(&Reply::DONE)), (None, None));
 }
 
 #[test]
@@ -81,10 +90,10 @@ fn failures_travel_as_texts() {
         (plain("/wrong cell: x is a mount"), "/wrong cell: x is a mount"),
     ] {
         let refusal = Refusal::InvalidArgument { why: text.into() };
-        assert_eq!(Failure::from(&refusal), failure);
+        assert_eq!(Failure::of_released(refusal.clone()), failure);
         assert_eq!(Refusal::from(failure), refusal);
     }
-    assert_eq!(Failure::from(Refusal::EntryFull), Failure::Plain(Refusal::EntryFull));
+    assert_eq!(Failure::of_released(Refusal::EntryFull), Failure::Plain(Refusal::EntryFull));
 }
 
 /// Otherwise the kept text would depend on how often the code converts it.
@@ -93,6 +102,56 @@ fn a_text_that_was_cut_off_is_not_cut_again() {
     for padding in 0..4 {
         let refusal = Refusal::from(Failure::WrongCell { why: "x".repeat(padding) + &"𝄞".repeat(300) });
         assert!(refusal.to_string().ends_with('…'));
-        assert_eq!(Refusal::from(Failure::from(&refusal)), refusal);
+        assert_eq!(Refusal::from(Failure::of_released(refusal.clone())), refusal);
+    }
+}
+
+fn responses(cell: &mut Cell, request: &Request, conditions: &crate::Conditions) -> Vec<Response> {
+    let mut batch = crate::BatchBuilder::new();
+    batch.push_encoded(&request.encode_with(conditions).unwrap()).unwrap();
+    let entry = crate::LogEntry::decode(&batch.finish(cell.moment.time_ms)).unwrap();
+    crate::apply::respond(&mut cell.state, entry, 1, &mut Vec::new(), &mut Default::default())
+}
+
+/// A retry gets the stored form, also after a snapshot, and another replica decodes it.
+#[test]
+fn version_7_stores_what_version_6_disguises() {
+    for version in [6, 7] {
+        let mut cell = Cell::with(&["/d"]);
+        cell.run(Command::RaiseVersion(RaiseVersion { to: version })).unwrap();
+        let session = cell.open_session();
+        let Command::OpenNode(open) = open_node("/d", None) else { panic!("it opens") };
+        let (open, acquire) = if version == 6 { (open.acquiring(true), None) } else { (open, Some(true)) };
+        let opening = Request { identity: numbered(session, 1, 0), command: Command::OpenNode(open) };
+        let write = Request { identity: key("k"), command: set("/d/f", "") };
+        let calls = [
+            (opening, crate::Conditions { acquire, ..crate::Conditions::NONE }),
+            (write, crate::Conditions { mounted: Some(path("/d")), ..crate::Conditions::NONE }),
+        ];
+        let told = |cell: &mut Cell| {
+            Vec::from_iter(calls.iter().flat_map(|(request, own)| responses(cell, request, own)))
+        };
+        let first = told(&mut cell);
+        let mut snapshot = Vec::new();
+        cell.state.write_snapshot(&mut snapshot).unwrap();
+        cell.state = crate::State::read_snapshot(&mut &snapshot[..]).unwrap();
+        assert_eq!(told(&mut cell), first);
+        let encoded = crate::batch::encode_responses(&first).unwrap();
+        assert_eq!(crate::batch::decode_responses(&encoded).as_ref(), Ok(&first));
+        assert_eq!(
+            crate::decode_outcomes(&encoded).is_ok(),
+            version == 6,
+            "a released replica decodes only these"
+        );
+
+        let meant = Vec::from_iter(first.iter().cloned().map(revealed));
+        assert!(
+            matches!(
+                meant[..],
+                [Ok(Reply::Opened(Opened { acquired: Some((1, true)), .. })), Err(Failure::WrongCell { .. })]
+            ),
+            "{meant:?}"
+        );
+        assert_eq!(meant == first, version == 7);
     }
 }

@@ -15,10 +15,10 @@ use super::version::{KeyEvent, Version, bytes_of};
 use super::{Alarm, Import, Keyspace};
 use crate::HISTORY_VERSION;
 use crate::acl::Principal;
-use crate::claims::{Awaited, Claims};
+use crate::embargo::Embargoes;
 use crate::mirror_table::Mirrors;
 use crate::planted::{self, Bug};
-use crate::version::LAPSE_VERSION;
+use crate::version::{EMBARGO_VERSION, LAPSE_VERSION};
 
 /// How many versions one [`Operation::Upkeep`] or compaction sweeps, and how many leases the former ends.
 const SWEPT_AT_ONCE: usize = 2_000;
@@ -130,9 +130,9 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) sharing: Sharing<'a>,
     /// The phase of a move from etcd.
     pub(crate) moving: Option<Phase>,
-    /// The call asks for a lock with a longer lease than the fence of that move has recorded.
+    /// Under cell version 6: the call asks for a lock with a longer lease than that move has recorded.
     pub(crate) is_unrecorded: bool,
-    /// The call asks for a lock that waits for a forgotten lease.
+    /// Under the same: it asks for a lock that waits for a forgotten lease.
     pub(crate) is_withheld: bool,
     pub(crate) now_ms: u64,
     /// The revision of a keyspace that was not written to in this history.
@@ -148,21 +148,7 @@ pub(crate) struct Sharing<'a> {
     pub(crate) version: u32,
     pub(crate) mirrors: &'a Mirrors,
     pub(crate) is_fenced: bool,
-    pub(crate) claims: &'a Claims,
-    /// The same, if all replicas have just restarted and some locks wait for another cell.
-    pub(crate) awaited: Option<&'a Awaited>,
-}
-
-fn has_step(operation: &Operation, is_wanted: impl Fn(&Step) -> bool) -> bool {
-    match operation {
-        Operation::Step(step) => is_wanted(step),
-        Operation::Txn(txn) => txn.steps().any(is_wanted),
-        _ => false,
-    }
-}
-
-fn writes(step: &Step) -> bool {
-    matches!(step, Step::Put(_) | Step::Delete(_))
+    pub(crate) embargoes: &'a Embargoes,
 }
 
 /// Users and roles cannot be copied to etcd or from it, so they stay as they are.
@@ -175,9 +161,23 @@ fn is_allowed_in(phase: Phase, operation: &Operation) -> bool {
 }
 
 impl Operation {
+    /// Its steps, in all branches.
+    pub(crate) fn steps(&self) -> impl Iterator<Item = &Step> {
+        let (step, txn) = match self {
+            Operation::Step(step) => (Some(step), None),
+            Operation::Txn(txn) => (None, Some(txn)),
+            _ => (None, None),
+        };
+        step.into_iter().chain(txn.into_iter().flat_map(Txn::steps))
+    }
+
+    pub(crate) fn writes_keys(&self) -> bool {
+        self.steps().any(|step| matches!(step, Step::Put(_) | Step::Delete(_)))
+    }
+
     /// Whether it puts a key with a lease, as a contender for a lock does.
     pub(crate) fn attaches_lease(&self) -> bool {
-        has_step(self, |step| matches!(step, Step::Put(Put { lease: Some(1..), .. })))
+        self.steps().any(|step| matches!(step, Step::Put(Put { lease: Some(1..), .. })))
     }
 
     /// Refuses a caller that lacks the permission.
@@ -261,10 +261,12 @@ impl Keyspace {
         {
             self.store.revision = next;
         }
-        if matches!(operation, Operation::Upkeep { ends_leases: true, .. }) {
-            self.prolong_awaited_locks(around.sharing.awaited, around.now_ms);
+        if matches!(operation, Operation::Upkeep { ends_leases: true, .. })
+            && around.sharing.version < EMBARGO_VERSION
+        {
+            self.prolong_withheld_leases(around.sharing.embargoes, around.now_ms);
         }
-        let result = permitted.and_then(|()| self.perform(operation, around.now_ms, &mut context));
+        let result = permitted.and_then(|()| self.perform(operation, &around, &mut context));
         *around.work_left = context.work_left;
         let ttl = match &result {
             Ok(Applied { reply: Reply::Lease(ttl), .. }) if is_renewal => Some(*ttl),
@@ -301,21 +303,19 @@ impl Keyspace {
         }
     }
 
+    /// These errors are the nearest that etcd has. [`obstacle`](crate::internal::obstacle) tells the cause.
     pub(crate) fn respect_other_cells(
         &self,
         operation: &Operation,
         sharing: &Sharing<'_>,
     ) -> Result<(), Error> {
-        let must_wait =
-            |step: &Step| (sharing.is_fenced && writes(step)) || self.gives_contested_lock(step, sharing);
         match operation {
             _ if self.changes_mirror(operation, sharing) => Err(Error::PermissionDenied),
-            // The released errors have no better way to say "not now".
-            _ if has_step(operation, must_wait) => Err(Error::TooManyRequests),
-            Operation::Revoke(id) if self.keeps_waiter_back(*id, sharing.awaited) => {
-                Err(Error::TooManyRequests)
+            _ if sharing.is_fenced && operation.writes_keys() => Err(Error::TooManyRequests),
+            _ if self.embargo_on(operation, sharing.embargoes).is_some() => Err(Error::TooManyRequests),
+            Operation::Renew(id) if self.has_disputed_keys(*id, sharing.embargoes) => {
+                Err(Error::LeaseNotFound)
             }
-            Operation::Renew(id) if self.has_disputed_keys(*id, sharing.claims) => Err(Error::LeaseNotFound),
             _ => Ok(()),
         }
     }
@@ -325,25 +325,24 @@ impl Keyspace {
         // A key with a placeholder lease would never expire.
         let borrows_lease = |step: &Step| matches!(step, Step::Put(Put { lease: Some(id), .. }) if self.has_mirrored_keys(*id, mirrors));
         let changes = |step: &Step| {
-            step.writes_to(mirrors) || (sharing.version >= LAPSE_VERSION && borrows_lease(step))
+            step.written_mirror(mirrors).is_some()
+                || (sharing.version >= LAPSE_VERSION && borrows_lease(step))
         };
         match operation {
             _ if mirrors.is_empty() => false,
-            Operation::Step(step) => changes(step),
-            Operation::Txn(txn) => txn.steps().any(changes),
             Operation::Revoke(id) => self.has_mirrored_keys(*id, mirrors),
             Operation::Import(..) => prefixes(mirrors).next().is_some(),
-            _ => false,
+            _ => operation.steps().any(changes),
         }
     }
 
     fn perform(
         &mut self,
         operation: Operation,
-        now_ms: u64,
+        around: &Surroundings<'_>,
         context: &mut Context<'_>,
     ) -> Result<Applied, Error> {
-        let mut reply = Reply::Done;
+        let (mut reply, now_ms) = (Reply::Done, around.now_ms);
         match operation {
             Operation::Step(step) => return self.check(&step, context).map(|()| self.step(step, context)),
             Operation::Txn(txn) => return self.txn(txn, context),
@@ -378,7 +377,7 @@ impl Keyspace {
             }
             Operation::SetTokenKey(_) => {}
             Operation::Upkeep { ends_leases, compacts_to } => {
-                self.upkeep(ends_leases, compacts_to, now_ms, context.events);
+                self.upkeep(ends_leases, compacts_to, around, context.events);
             }
         }
         Ok(Applied { revision: self.store.revision, reply })
@@ -397,9 +396,10 @@ impl Keyspace {
         &mut self,
         ends_leases: bool,
         compacts_to: Option<i64>,
-        now_ms: u64,
+        around: &Surroundings<'_>,
         events: &mut Vec<KeyEvent>,
     ) {
+        let (now_ms, embargoes) = (around.now_ms, around.sharing.embargoes);
         if let Some(import) = self.import {
             if now_ms.saturating_sub(import.last_step_ms) >= IMPORT_SILENCE_MS {
                 self.clear();
@@ -413,7 +413,8 @@ impl Keyspace {
         self.store.sweep(SWEPT_AT_ONCE);
         let before = events.len();
         for _ in 0..EXPIRED_AT_ONCE {
-            let over = self.leases.over_at(now_ms).next().filter(|_| ends_leases);
+            let over = self.leases.over_at(now_ms).find(|id| self.embargo_on_lease(*id, embargoes).is_none());
+            let over = over.filter(|_| ends_leases);
             if over.is_none_or(|id| self.revoke(id, events).is_err()) || events.len() - before > SWEPT_AT_ONCE
             {
                 break;

@@ -10,7 +10,7 @@ use super::key_range::KeyRange;
 use super::leases::{MAX_TTL, MIN_TTL};
 use super::store::Store;
 use super::version::{KeyEvent, Version, bytes_of};
-use crate::claims::{Awaited, Claims};
+use crate::embargo::Embargoes;
 
 /// How many operations etcd accepts in a transaction by default.
 pub const MAX_CHANGES: usize = 128;
@@ -114,20 +114,21 @@ impl Keyspace {
     }
 
     /// Renews a lease as etcd has done. Returns false if the cell would have answered otherwise.
-    pub(crate) fn repeat_renewal(&mut self, id: i64, ttl: i64, claims: &Claims, now_ms: u64) -> bool {
-        !self.has_disputed_keys(id, claims) && self.leases.renew(id, now_ms) == Ok(ttl)
+    pub(crate) fn repeat_renewal(&mut self, id: i64, ttl: i64, embargoes: &Embargoes, now_ms: u64) -> bool {
+        !self.has_disputed_keys(id, embargoes) && self.leases.renew(id, now_ms) == Ok(ttl)
     }
 
     /// Whether a change would pass on a lock that waits for another cell.
-    pub(crate) fn passes_on_lock(&self, change: &Change, awaited: &Awaited) -> bool {
+    pub(crate) fn passes_on_lock(&self, change: &Change, embargoes: &Embargoes) -> bool {
         match change {
+            _ if embargoes.is_empty() => false,
             Change::Put(..) => false,
             Change::Delete(range) => self
                 .store
                 .scan(range, self.store.revision)
                 .flatten()
-                .any(|it| self.has_awaited_successor(&it.key, awaited)),
-            Change::Revoke(id) => self.keeps_waiter_back(*id, Some(awaited)),
+                .any(|it| self.embargo_on_successor(&it.key, embargoes).is_some()),
+            Change::Revoke(id) => self.embargo_on_lease(*id, embargoes).is_some(),
         }
     }
 

@@ -26,7 +26,7 @@ pub struct Link {
     pub compared: i64,
     /// The first difference between them, or empty.
     pub difference: String,
-    /// The longest time to live of a lock that the present fence has recorded, or 0.
+    /// The longest time to live that a lock may have under cell version 6.
     pub lock_ttl: i64,
     /// The addresses that the members advertised when the leader last asked. The operator may have given another for one of them.
     pub advertised: Vec<String>,
@@ -40,6 +40,9 @@ pub struct Link {
     pub secret: Option<u128>,
     /// Identifies the leader's copy of the operator's password for the fence, so that each replica can compare its own.
     pub fence_digest: Option<u64>,
+    /// In [`Phase::Returning`]: the standby had ended before the restart. It is not part of the record.
+    #[serde(skip)]
+    pub was_alone: bool,
 }
 
 impl Link {
@@ -88,7 +91,7 @@ pub enum Phase {
     Discarded,
     /// An operator has given the cell up, or may have, so it has stopped.
     Unfenced,
-    /// All replicas were down while the cell was in charge. Calls wait until the leader has seen that the fence still stands.
+    /// All replicas were down while the cell was in charge. Calls wait briefly, while the leader looks at the fence.
     Returning,
 }
 

@@ -9,7 +9,7 @@ use super::key_range::KeyRange;
 use super::leases::{MAX_TTL, MIN_TTL};
 use super::txn::Step;
 use super::version::KeyEvent;
-use crate::mirror_table::{Mirrors, Scope};
+use crate::mirror_table::{Mirror, Mirrors, Scope};
 
 /// "mirror" in ASCII. Keys that have a lease at their source get this one, which never expires. A promotion finds them by
 /// it.
@@ -153,13 +153,14 @@ pub(super) fn prefixes(mirrors: &Mirrors) -> impl Iterator<Item = &Bytes> {
 }
 
 impl Step {
-    pub(super) fn writes_to(&self, mirrors: &Mirrors) -> bool {
-        let overlaps =
-            |range: &KeyRange, prefix: &Bytes| range.start.starts_with(prefix) || range.contains(prefix);
-        prefixes(mirrors).any(|prefix| match self {
-            Step::Put(put) => put.key.starts_with(prefix),
-            Step::Delete(delete) => overlaps(&delete.range, prefix),
-            Step::Read(_) | Step::Nested(_) => false,
+    /// A mirror that the step would change.
+    pub(crate) fn written_mirror<'a>(&self, mirrors: &'a Mirrors) -> Option<&'a Mirror> {
+        mirrors.iter().find(|mirror| match (&mirror.target, self) {
+            (Scope::Keys(prefix), Step::Put(put)) => put.key.starts_with(prefix),
+            (Scope::Keys(prefix), Step::Delete(it)) => {
+                it.range.start.starts_with(prefix) || it.range.contains(prefix)
+            }
+            _ => false,
         })
     }
 }

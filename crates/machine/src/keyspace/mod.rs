@@ -31,6 +31,7 @@ pub use access::{ACL, Access, Token};
 pub use auth::{Auth, AuthChange, Grant, MAX_NAME_BYTES, ROOT, Role, User};
 pub use call::{Call, Effects, ImportStep, Operation, Origin};
 pub(crate) use call::{Sharing, Surroundings};
+pub(crate) use contested::lock_of;
 pub use error::Error;
 pub(crate) use index::GROUP;
 pub use key_range::KeyRange;

@@ -7,6 +7,7 @@ use super::source::Summary;
 use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
 use crate::acl::ACL_DIRECTORY;
 use crate::cell_map::is_always_own;
+use crate::embargo::{Cause, HISTORY_DELAY_MS};
 use crate::failure::Failure;
 use crate::handle::Place;
 use crate::keyspace::{Effects, KeyRange};
@@ -36,8 +37,8 @@ impl State {
         }
         match (self.mirror(id).cloned(), action) {
             (_, Action::Declared { cell, history, holder, yielded, disputed, proves_rollback, lock_ttl }) => {
-                self.hear_holder(&cell, holder, proves_rollback);
-                lock_ttl.into_iter().for_each(|ttl| self.learn_lock_ttl(ttl));
+                self.hear_holder(&cell, holder);
+                self.learn_of_past(proves_rollback, lock_ttl);
                 let revision = self.keyspace.store().revision();
                 disputed.iter().for_each(|scope| self.end_locks_in(scope, events));
                 self.give_up((&cell, history), yielded, events, effects);
@@ -45,7 +46,10 @@ impl State {
                     self.part_from_etcd();
                 }
             }
-            (_, Action::ForgetLeases) => self.forget_leases(),
+            (_, Action::ForgetLeases) if self.is_version_6() => self.forget_leases(),
+            (_, Action::ForgetLeases) => {
+                self.embargoes.shorten_on_keys(self.time_ms.saturating_add(HISTORY_DELAY_MS))
+            }
             (None, Action::Add { cell, source, summary, now_ms }) => {
                 let (new, upstream) =
                     (Mirror::new(id, target, cell, source, summary.history), summary.upstream.clone());
@@ -195,24 +199,31 @@ impl State {
         let is_tree = matches!(mirror.target, Scope::Tree(_));
         let reply = self.end_mirror(mirror, |item| is_tree && item.is_ephemeral(), events, effects)?;
         let seen = mirror.highest_revision().min(MAX_SOURCE_REVISION);
-        let count = self.count_after(seen, now_ms.max(self.time_ms)).max(self.highest_count() + 2);
-        let count = if planted::is(Bug::PromotionKeepsNumbers) { self.highest_count() + 2 } else { count };
+        let lowest = if self.is_version_6() { self.highest_count() + 2 } else { self.next_free_count() };
+        let count = self.count_after(seen, now_ms.max(self.time_ms)).max(lowest);
+        let count = if planted::is(Bug::PromotionKeepsNumbers) { lowest } else { count };
         let lock_delay_ms = if planted::is(Bug::PromotionGrantsLocks) { Some(0) } else { lock_delay_ms };
         match &mirror.target {
-            Scope::Tree(top) => {
-                self.continue_tree_at(top, count);
-                self.delay_locks_within(top, lock_delay_ms);
-            }
+            Scope::Tree(top) => self.continue_tree_at(top, count),
             Scope::Keys(prefix) => {
                 self.keyspace.take_over(&range_of(prefix), count as i64, self.time_ms);
                 self.count_keyspace();
-                self.note_lock_ttl(self.progress_of(&mirror.cell).map_or(0, |seen| seen.lock_ttl));
-                match lock_delay_ms {
-                    // The source has told how long its locks still wait.
-                    Some(delay_ms) if end == End::Switch => self.delay_key_locks(prefix.clone(), delay_ms),
-                    chosen => self.await_leases_for(prefix.clone(), chosen),
-                }
             }
+        }
+        let cause = if end == End::Switch { Cause::Switch } else { Cause::Promotion };
+        if self.is_version_6() {
+            self.delay_taken_over(&mirror.target, &mirror.cell, &cause, lock_delay_ms);
+            return Ok(reply);
+        }
+        self.withhold(mirror.target.clone(), cause, lock_delay_ms);
+        // Each cell keeps its own registry, so the promotion of a copy takes no lock over.
+        if let Scope::Tree(top) = &mirror.target
+            && !is_always_own(top)
+        {
+            if !planted::is(Bug::TakeOverKeepsInstances) {
+                self.renumber(top, count);
+            }
+            self.record_move(top, end != End::Promotion && mirror.source == mirror.target);
         }
         Ok(reply)
     }

@@ -67,11 +67,11 @@ pub enum Action {
         holder: Option<Holder>,
         yielded: Vec<Holding>,
         disputed: Vec<Scope>,
+        /// This and the next field count only under cell version 6.
         proves_rollback: bool,
-        /// A lock of etcd has had this time to live in a past that this cell has lost.
         lock_ttl: Option<i64>,
     },
-    /// Ends the waits for the leases of earlier histories. It concerns no mirror either.
+    /// Shortens the embargoes on keys to the usual delay. It concerns no mirror either.
     ForgetLeases,
 }
 

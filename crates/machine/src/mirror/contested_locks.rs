@@ -1,15 +1,51 @@
-//! Keeps a source from granting locks that a holder of its data may grant too, or that it has granted and forgotten (guarantees M-4, M-5).
+//! Keeps a source from granting locks that a holder of its data may grant too (guarantee M-4).
 //!
-//! A restart of all replicas may be a rollback to before a switch, or the return of a cell that was given up. So the locks wait for
-//! the next declaration. After a fail-over they are refused, but the data stays writable, because failing back begins with deleting it.
-
-use std::sync::Arc;
+//! While all replicas were down, a mirror may have been promoted. So its locks briefly wait for the next declaration. After a
+//! fail-over they are refused, but the data stays writable, because failing back begins with deleting it.
 
 use super::holdings::{Holder, Holding, Tenure};
 use super::item::range_of;
-use crate::claims::Claims;
+use crate::embargo::{Cause, Embargo};
 use crate::mirror_table::Scope;
+use crate::version::EMBARGO_VERSION;
 use crate::{Event, Principal, State};
+
+/// A cell that mirrors data of this one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Follower {
+    /// Its name.
+    pub cell: String,
+    /// What it mirrored when it was last heard.
+    pub scopes: Vec<Scope>,
+    /// Whether it is in the list of cells. Only then does a restarted cell wait for it.
+    pub is_listed: bool,
+    /// Whether it has been silent since all replicas restarted.
+    pub is_unheard: bool,
+}
+
+/// The cells that mirror data of this one.
+pub fn followers(state: &State) -> impl Iterator<Item = Follower> {
+    state.holders().filter_map(|(cell, Holder { shared: mut scopes, is_awaited, .. })| {
+        // A cell also declares what was switched to it.
+        scopes.retain(|scope| !state.mirrors().any(|it| it.cell == cell && it.target.contains(scope)));
+        let is_listed = state.cell_map.cell(&cell).is_some();
+        (!scopes.is_empty()).then_some(Follower { cell, scopes, is_listed, is_unheard: is_awaited })
+    })
+}
+
+/// Whether a principal may learn that a scope is mirrored, or that its locks are withheld.
+pub fn may_know(state: &State, principal: &Principal, scope: &Scope) -> bool {
+    state.may_read_scope(principal, scope) || state.administers(principal)
+}
+
+impl Holder {
+    /// Those of its fail-overs.
+    pub(crate) fn embargoes(&self, cell: &str) -> impl Iterator<Item = Embargo> {
+        let disputed = self.disputes.iter().filter_map(|(_, scope)| scope.clone());
+        disputed.map(|scope| Embargo { scope, cause: Cause::FailOver(cell.to_owned()), until_ms: None })
+    }
+}
 
 /// What the fail-overs in a declaration mean for this cell.
 #[derive(Default)]
@@ -68,65 +104,50 @@ impl State {
         holdings.iter().filter(is_shared).map(|it| it.source.clone()).collect()
     }
 
-    pub(super) fn mounted_among(&self, principal: &Principal, holdings: &[Holding]) -> Vec<Scope> {
-        let is_mounted = |it: &&Holding| {
-            it.tenure == Tenure::Mounted && !self.overlooks(it) && self.may_read_around(principal, &it.source)
-        };
-        holdings.iter().filter(is_mounted).map(|it| it.source.clone()).collect()
-    }
-
     /// For a restart of all replicas.
-    pub(crate) fn await_holders(&mut self) {
+    pub(crate) fn await_holders(&mut self, until_ms: u64) {
         for (cell, holder) in self.holders().collect::<Vec<_>>() {
             self.record_holder(&cell, Some(&Holder { is_awaited: true, ..holder }));
         }
+        self.withhold_for_holders(until_ms);
+    }
+
+    /// Withholds the locks in what listed cells mirror, until they are heard or until then.
+    pub(crate) fn withhold_for_holders(&mut self, until_ms: u64) {
+        self.embargoes.lift(|it| matches!(it.cause, Cause::Restart(_)));
+        for Follower { cell, scopes, .. } in
+            Vec::from_iter(followers(self).filter(|it| it.is_listed && it.is_unheard))
+        {
+            let embargo =
+                |scope| Embargo { scope, cause: Cause::Restart(cell.clone()), until_ms: Some(until_ms) };
+            self.embargoes.add(scopes.into_iter().map(embargo));
+        }
+    }
+
+    /// Makes the embargoes that a cell causes agree with its new record.
+    pub(super) fn update_embargoes(&mut self, cell: &str, holder: Option<&Holder>) {
+        let is_awaited = holder.is_some_and(|it| it.is_awaited && !it.shared.is_empty());
+        self.embargoes.lift(|it| it.cause.cell() == Some(cell) && (it.refuses() || !is_awaited));
+        self.embargoes.add(holder.into_iter().flat_map(|it| it.embargoes(cell)));
+        self.derive_embargoes();
     }
 
     /// Takes the record from a declaration. Only a restart can begin a wait, so that a reader cannot.
-    pub(super) fn hear_holder(&mut self, cell: &str, holder: Option<Holder>, proves_rollback: bool) {
+    pub(super) fn hear_holder(&mut self, cell: &str, holder: Option<Holder>) {
         let may_wait = self.is_restart_unsettled();
         let holder = holder.map(|it| Holder { is_awaited: it.is_awaited && may_wait, ..it });
         self.record_holder(cell, holder.as_ref());
-        if proves_rollback {
-            self.note_rollback();
-        }
     }
 
     /// Whether all replicas have just restarted, or a mirror's cell has not been heard since they did.
     pub(super) fn is_restart_unsettled(&self) -> bool {
-        self.recent_restart().is_some() || !self.claims.mirrored.scopes.is_empty()
+        let counts = |cell: &str| self.version < EMBARGO_VERSION || self.cell_map.cell(cell).is_some();
+        self.recent_restart().is_some()
+            || self.holders().any(|(cell, it)| it.is_awaited && !it.shared.is_empty() && counts(&cell))
     }
 
-    /// Whether a restart of all replicas makes any locks wait.
+    /// Whether any cell has declared that it holds data of this one.
     pub fn has_holders(&self) -> bool {
         self.holders().next().is_some()
-    }
-
-    /// The cells for whose declarations some locks wait.
-    pub fn awaited_holders(&self) -> Vec<String> {
-        let awaited = self.claims.awaited(self.recent_restart()).map_or(&[][..], |it| &it.scopes);
-        let is_awaited =
-            |it: &Holder| it.is_awaited && it.shared.iter().chain(&it.mounted).any(|it| awaited.contains(it));
-        self.holders().filter(|(_, holder)| is_awaited(holder)).map(|(cell, _)| cell).collect()
-    }
-
-    /// Whether some locks wait for another cell, or are refused because of one.
-    pub fn has_contested_locks(&self) -> bool {
-        !self.claims.disputed.is_empty() || self.claims.awaited(self.recent_restart()).is_some()
-    }
-
-    pub(crate) fn load_claims(&mut self) {
-        let (mut claims, mut witnessed) = (Claims::default(), Vec::new());
-        for (cell, Holder { shared, mounted, is_awaited, disputes, .. }) in self.holders() {
-            claims.mirrored.scopes.extend(shared.into_iter().filter(|_| is_awaited));
-            if is_awaited { &mut claims.shared.scopes } else { &mut witnessed }.extend(mounted);
-            claims
-                .disputed
-                .extend(disputes.into_iter().filter_map(|(_, scope)| Some((cell.clone(), scope?))));
-        }
-        // One partner is enough, so that a mount does not depend on all its cells.
-        claims.shared.scopes.retain(|mount| !witnessed.contains(mount));
-        claims.shared.scopes.extend_from_slice(&claims.mirrored.scopes);
-        self.claims = Arc::new(claims);
     }
 }

@@ -3,6 +3,8 @@
 //! A cell that is restored from before a switch does not know that it has given its data away. The other cell does, and the
 //! records of both tell which of them is behind.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::item::{append, range_of};
@@ -73,7 +75,19 @@ impl State {
         let is_current = |ended: &EndedMirror| {
             self.mirrors().all(|it| it.cell != ended.cell || !it.target.overlaps(&ended.target))
         };
-        self.records_in(RECORDS).map(|(_, ended)| ended).filter(is_current)
+        self.ended_records().filter(is_current)
+    }
+
+    pub(crate) fn ended_records(&self) -> impl Iterator<Item = EndedMirror> {
+        self.records_in(RECORDS).map(|(_, ended)| ended)
+    }
+
+    /// Notes whether the locks of a subtree that was taken over are still those that its source had.
+    pub(super) fn record_move(&mut self, top: &Path, is_same: bool) {
+        let moved = Arc::make_mut(&mut self.moved);
+        moved.retain(|earlier| earlier != top && !earlier.is_below(top));
+        moved.extend(is_same.then(|| top.clone()));
+        moved.drain(..moved.len().saturating_sub(MAX_RECORDS));
     }
 
     /// Replaces the records of the same source that overlap the mirror.

@@ -17,6 +17,33 @@ const MAX_HOLDINGS: usize = 2048;
 /// For all their paths and prefixes, which a mere reader can have stored.
 const MAX_HOLDING_BYTES: usize = 256 << 10;
 
+/// The command that drops the record of a cell, if there is one. The cell gets a new one if it declares anything again.
+pub fn forgetting(state: &State, cell: &str) -> Option<MirrorCommand> {
+    state.holders().any(|(known, _)| known == cell).then(|| declared((cell, 0), None, Vec::new(), Vec::new()))
+}
+
+fn declared(
+    (cell, history): (&str, u64),
+    holder: Option<Holder>,
+    yielded: Vec<Holding>,
+    disputed: Vec<Scope>,
+) -> MirrorCommand {
+    let (cell, proves_rollback, lock_ttl) = (cell.to_owned(), false, None);
+    let action = Action::Declared { cell, history, holder, yielded, disputed, proves_rollback, lock_ttl };
+    MirrorCommand::new(0, Scope::Tree(Path::root()), action)
+}
+
+fn check_size(Declaration { cell, holdings, .. }: &Declaration) -> Result<(), Refusal> {
+    check_name(cell).map_err(Refusal::invalid)?;
+    let bytes: usize = holdings.iter().map(|it| it.source.as_bytes().len()).sum();
+    if holdings.len() > MAX_HOLDINGS || bytes > MAX_HOLDING_BYTES {
+        return Err(Refusal::invalid(format!(
+            "a cell can declare at most {MAX_HOLDINGS} holdings, with names of {MAX_HOLDING_BYTES} bytes"
+        )));
+    }
+    Ok(())
+}
+
 #[doc(hidden)]
 impl State {
     /// The command that a declaration to this cell, which has this name, calls for. Usually there is none.
@@ -27,64 +54,56 @@ impl State {
         &self,
         name: &str,
         principal: &Principal,
-        Declaration { cell, history, holdings, seen }: &Declaration,
+        declaration: &Declaration,
     ) -> Result<Option<MirrorCommand>, Refusal> {
-        check_name(cell).map_err(Refusal::invalid)?;
-        let bytes: usize = holdings.iter().map(|it| it.source.as_bytes().len()).sum();
-        if holdings.len() > MAX_HOLDINGS || bytes > MAX_HOLDING_BYTES {
-            return Err(Refusal::invalid(format!(
-                "a cell can declare at most {MAX_HOLDINGS} holdings, with names of {MAX_HOLDING_BYTES} bytes"
-            )));
-        }
+        let Declaration { cell, history, holdings, .. } = declaration;
+        check_size(declaration)?;
         let before = self.holders().find(|(known, _)| known == cell).map(|(_, holder)| holder);
         let is_known = |it: &Holding| before.as_ref().is_some_and(|holder| holder.standing.knows(it));
         let forgotten = holdings.iter().filter(|it| self.has_forgotten(it, before.as_ref()));
         let (forgotten, unproven): (Vec<_>, Vec<_>) =
             forgotten.partition(|it| is_known(it) || self.may_claim(principal, it));
-        let digests = forgotten.iter().map(|it| it.digest()).collect::<Vec<u64>>();
-        let yielded: Vec<Holding> = forgotten.into_iter().filter(|it| !is_known(it)).cloned().collect();
         let Disputes { all: disputes, begun: disputed, is_unproven } =
             self.disputes(principal, holdings, before.as_ref());
         let is_unproven = is_unproven || !unproven.is_empty();
-        let mounted = self.mounted_among(principal, holdings);
-        let is_kept = is_unproven
-            || !digests.is_empty()
-            || !mounted.is_empty()
-            || holdings.iter().any(|it| it.tenure != Tenure::Mounted);
+        // A mount that both cells have needs no record.
+        let is_kept =
+            is_unproven || !forgotten.is_empty() || holdings.iter().any(|it| it.tenure != Tenure::Mounted);
         let holder = is_kept.then(|| Holder {
             source: name.into(),
             principal: principal.clone(),
-            standing: Standing::Heard(digests),
+            standing: Standing::Heard(forgotten.iter().map(|it| it.digest()).collect()),
             is_rival: is_unproven || disputes.iter().any(|(_, scope)| scope.is_some()),
             promoted_copies: self.promoted_copies(cell, holdings),
             shared: self.shared_among(principal, holdings),
-            mounted,
+            mounted: Vec::new(),
             is_awaited: is_unproven && before.as_ref().is_some_and(|it| it.is_awaited),
             disputes,
         });
-        let seen = seen.filter(|_| holder.is_some());
-        let proves_rollback = seen.is_some_and(|seen| self.has_lost(seen));
-        let lock_ttl = seen
-            .map(|seen| seen.lock_ttl)
-            .filter(|ttl| *ttl > self.longest_lock_ttl() && self.may_have_lost_locks());
-        if self.version < LAPSE_VERSION || (holder == before && !proves_rollback && lock_ttl.is_none()) {
+        if self.version < LAPSE_VERSION || holder == before {
             return Ok(None);
         }
-        if before.is_none() && self.holders().count() >= MAX_CELLS {
-            return Err(Refusal::invalid(format!("at most {MAX_CELLS} cells can hold data of one cell")));
-        }
-        let is_trusted = match &before {
-            Some(before) => before.principal == *principal,
-            None => holdings.iter().any(|it| self.may_read_around(principal, &it.source)),
-        };
-        if !is_trusted {
-            self.permissions(principal).permit_administration()?;
-        }
+        self.permit_declaring(principal, holdings, before.as_ref())?;
         // The entry that notes a restart may still be under way, and will let the claim count.
         let holder = holder.map(|holder| Holder { is_awaited: is_unproven, ..holder });
-        let (cell, history) = (cell.clone(), *history);
-        let action = Action::Declared { cell, history, holder, yielded, disputed, proves_rollback, lock_ttl };
-        Ok(Some(MirrorCommand::new(0, Scope::Tree(Path::root()), action)))
+        let yielded = forgotten.into_iter().filter(|it| !is_known(it)).cloned().collect();
+        Ok(Some(declared((cell, *history), holder, yielded, disputed)))
+    }
+
+    fn permit_declaring(
+        &self,
+        principal: &Principal,
+        holdings: &[Holding],
+        before: Option<&Holder>,
+    ) -> Result<(), Refusal> {
+        let is_trusted = match before {
+            Some(before) => before.principal == *principal,
+            None if self.holders().count() >= MAX_CELLS => {
+                return Err(Refusal::invalid(format!("at most {MAX_CELLS} cells can hold data of one cell")));
+            }
+            None => holdings.iter().any(|it| self.may_read_around(principal, &it.source)),
+        };
+        if is_trusted { Ok(()) } else { self.permissions(principal).permit_administration() }
     }
 
     /// Whether the cell has just been restored or restarted, and still listens to what others know of its past.
@@ -171,7 +190,7 @@ impl State {
         } else {
             self.tree.nodes.remove(&path);
         }
-        self.load_claims();
+        self.update_embargoes(cell, holder);
     }
 
     /// Makes forgotten data a paused mirror of its holder, or else raises the fence. A cell that is fenced already leaves the
@@ -200,9 +219,10 @@ impl State {
         }
     }
 
-    /// The cells that keep the fence up: those that have taken over data, and those that neither have declared anything nor can be asked.
+    /// The cells that keep the fence up, because they have taken over data.
     pub fn holders_in_doubt(&self) -> Vec<String> {
         let is_in_doubt = |(cell, holder): &(String, Holder)| match &holder.standing {
+            // Only a restore by an earlier release doubts a cell that it cannot ask.
             Standing::Unheard => self.cell_map.cell(cell).is_none(),
             Standing::Waived => false,
             Standing::Heard(forgotten) => holder.is_rival || !forgotten.is_empty(),
@@ -210,14 +230,23 @@ impl State {
         self.holders().filter(is_in_doubt).map(|(cell, _)| cell).collect()
     }
 
-    /// For a restored cell with this name. Returns whether it has any holders. One that has been silent since the last restore is gone.
-    pub(crate) fn doubt_holders(&mut self, name: &str) -> bool {
+    /// For a restored cell with this name. One that has been silent since the last restore is gone.
+    pub(crate) fn doubt_holders(&mut self, name: &str) {
         for (cell, holder) in self.holders().collect::<Vec<_>>() {
             let stays = holder.source == name && holder.standing != Standing::Waived;
             let kept = stays.then_some(holder.settled(Standing::Unheard));
             self.record_holder(&cell, kept.as_ref());
         }
-        self.has_holders()
+        self.forget_unlisted_doubts();
+    }
+
+    /// A restored cell waits only for the cells that it lists.
+    pub(crate) fn forget_unlisted_doubts(&mut self) {
+        for (cell, holder) in self.holders().collect::<Vec<_>>() {
+            if holder.standing == Standing::Unheard && self.cell_map.cell(&cell).is_none() {
+                self.record_holder(&cell, None);
+            }
+        }
     }
 
     /// Stops waiting for the holders that have not declared anything. An operator also overrules the rivals, and the wait after a restart.

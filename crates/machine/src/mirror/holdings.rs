@@ -53,7 +53,7 @@ pub struct Declaration {
     pub history: u64,
     /// What it holds.
     pub holdings: Vec<Holding>,
-    /// The answer to its last declaration.
+    /// Not used any more.
     pub seen: Option<Progress>,
 }
 
@@ -70,11 +70,11 @@ pub struct Holder {
     /// The highest revision at which it has promoted a copy of each of this cell's mirrors, by their ids.
     pub(super) promoted_copies: Vec<(u64, u64)>,
     /// The data that a switch may move between the two cells.
-    pub(super) shared: Vec<Scope>,
-    /// The mounts that both cells have.
-    pub(super) mounted: Vec<Scope>,
-    /// It has not shown since all replicas restarted that this cell has lost nothing.
-    pub(super) is_awaited: bool,
+    pub(crate) shared: Vec<Scope>,
+    /// The mounts that both cells have. Only cell version 6 waits for them.
+    pub(crate) mounted: Vec<Scope>,
+    /// It has not shown since all replicas restarted that it has taken over nothing.
+    pub(crate) is_awaited: bool,
     /// The digests of its fail-overs, each with the data whose locks this cell refuses until the matter is settled.
     pub(super) disputes: Vec<(u64, Option<Scope>)>,
 }

@@ -42,7 +42,7 @@ impl State {
     }
 
     /// The decoded files whose names have this prefix.
-    pub(super) fn records_in<T: DeserializeOwned>(&self, prefix: &str) -> impl Iterator<Item = (&Path, T)> {
+    pub(crate) fn records_in<T: DeserializeOwned>(&self, prefix: &str) -> impl Iterator<Item = (&Path, T)> {
         let following = self.tree.nodes.range(Path::internal(prefix)..).map(|(path, _)| path);
         let read = |path| postcard::from_bytes(&self.tree.contents(path).ok()?.contents).ok();
         following

@@ -14,13 +14,13 @@ mod nodes;
 mod command;
 mod step;
 mod administration;
-mod contested_locks;
-mod witness;
-mod holders;
+pub(crate) mod contested_locks;
+pub(crate) mod holders;
 #[cfg(test)]
 mod tests;
 
 pub use crate::mirror_table::{Mirror, Pause, Scope, SourcePast, Upstream};
+pub use crate::state::NoteProgress;
 pub use crate::timeline::Progress;
 pub use checksums::MAX_BUCKETS;
 pub use command::{Action, MirrorCommand, Position};
@@ -30,8 +30,8 @@ pub(crate) use item::malformed;
 pub use item::{Difference, Item, Purpose};
 pub(crate) use pieces::MAX_PIECE_BYTES;
 pub use source::{Cursor, SourceError, Summary};
-pub use witness::NoteProgress;
 
+use self::contested_locks::may_know;
 use crate::{Principal, State};
 
 /// Maximum number of mirrors in a cell, and of those that one mirror depends on.
@@ -60,22 +60,18 @@ impl State {
 
     /// The mirrors that a principal may know of.
     pub fn mirrors_for<'a>(&'a self, principal: &'a Principal) -> impl Iterator<Item = &'a Mirror> {
-        self.mirrors().filter(|mirror| self.may_know_mirror(principal, &mirror.target))
+        self.mirrors().filter(|mirror| may_know(self, principal, &mirror.target))
     }
 
     /// The mirror that contains a scope, if the principal may know of it.
     pub fn mirror_around(&self, principal: &Principal, scope: &Scope) -> Option<&Mirror> {
-        self.mirrors().find(|mirror| mirror.target.contains(scope) && self.may_know_mirror(principal, scope))
+        self.mirrors().find(|mirror| mirror.target.contains(scope) && may_know(self, principal, scope))
     }
 
     /// The mirrors that hold a scope or a part of it. Data that was handed over is still this cell's own, until the other cell
     /// has all of it.
     pub fn mirrors_behind<'a>(&'a self, scope: &'a Scope) -> impl Iterator<Item = &'a Mirror> {
         self.mirrors().filter(|it| it.target.overlaps(scope) && !it.is_handed_over())
-    }
-
-    fn may_know_mirror(&self, principal: &Principal, scope: &Scope) -> bool {
-        self.may_read_scope(principal, scope) || self.administers(principal)
     }
 
     /// Whether a principal may change the members.

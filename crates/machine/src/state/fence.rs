@@ -34,12 +34,12 @@ impl LiftFence {
 
 #[doc(hidden)]
 impl State {
-    /// Sets the fence of a new cell with this name, if it succeeds a cell that knew others. A copy under another name succeeds nobody.
+    /// Sets the fence of a new cell with this name, if it succeeds a cell that listed others. A copy under another name succeeds nobody.
     pub fn fence_as(&mut self, name: &str) {
         self.lift_fence();
-        let knew_others =
-            self.doubt_holders(name) || (self.cell_map.name == name && !self.cell_map.cells.is_empty());
-        if knew_others && !planted::is(Bug::RestoreUnfenced) {
+        self.doubt_holders(name);
+        if self.cell_map.name == name && !self.cell_map.cells.is_empty() && !planted::is(Bug::RestoreUnfenced)
+        {
             self.raise_fence();
         }
     }

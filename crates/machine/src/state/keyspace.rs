@@ -2,14 +2,50 @@
 
 use super::State;
 use crate::acl::Principal;
+use crate::embargo::{Cause, Embargo, Notice};
 use crate::keyspace::link::Phase;
 use crate::keyspace::{
     ACL, Access, Call, DEFAULT_QUOTA_BYTES, Effects, Error, ImportStep, Keyspace, Operation, SINCE_VERSION,
     Sharing, Surroundings, Token,
 };
+use crate::mirror_table::Scope;
 use crate::reply::{Renewal, Reply};
-use crate::version::LAPSE_VERSION;
 use crate::{Path, Refusal};
+
+/// What keeps a call of the keyspace from this cell. Its [`Error`] cannot say that, because it has only etcd's causes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "internal; a front end must handle each new variant")]
+pub enum Obstacle {
+    /// It writes to a mirror of the cell with this name.
+    Mirror(String),
+    /// The cell is [fenced](State::is_fenced).
+    Fence,
+    /// It asks for a lock that is withheld, or would pass one on.
+    Embargo(Notice),
+}
+
+/// Why the state refuses an operation because of another cell or another history.
+pub fn obstacle(state: &State, operation: &Operation) -> Option<Obstacle> {
+    if let Some(mirror) = operation.steps().find_map(|step| step.written_mirror(&state.mirrors)) {
+        return Some(Obstacle::Mirror(mirror.cell.clone()));
+    }
+    if state.is_fenced() && operation.writes_keys() {
+        return Some(Obstacle::Fence);
+    }
+    let embargo =
+        match (state.keyspace.embargo_on(operation, &state.embargoes), state.lease_wait_of(operation)) {
+            (embargo, 0) => embargo?.clone(),
+            (_, left_ms) => {
+                let cause = if state.delays_all_locks() { Cause::Restore } else { Cause::Promotion };
+                Embargo {
+                    scope: Scope::Keys(bytes::Bytes::new()),
+                    cause,
+                    until_ms: state.time_ms.checked_add(left_ms),
+                }
+            }
+        };
+    Some(Obstacle::Embargo(state.notice(embargo)))
+}
 
 impl State {
     /// The keyspace, without a permission check. Front ends call [`State::keyspace_access`] first.
@@ -82,7 +118,7 @@ impl State {
         if self.version < SINCE_VERSION {
             return Err(Refusal::invalid("the cell has no keyspace before version 3; upgrade all replicas"));
         }
-        let known_ttl = self.longest_lock_ttl();
+        let lock_ttl = self.lock_ttl_of(&call.operation);
         let around = Surroundings {
             principal,
             is_revoked,
@@ -91,12 +127,11 @@ impl State {
                 version: self.version,
                 mirrors: &self.mirrors,
                 is_fenced: self.is_fenced(),
-                claims: &self.claims,
-                awaited: self.claims.awaited(self.recent_restart()),
+                embargoes: &self.embargoes,
             },
             moving: self.move_phase(),
             is_unrecorded: self.unrecorded_lock_ttl(&call.operation).is_some(),
-            is_withheld: self.version >= LAPSE_VERSION && self.lease_wait_of(&call.operation) > 0,
+            is_withheld: self.lease_wait_of(&call.operation) > 0,
             now_ms: self.time_ms,
             first_revision: self.tree.first_generation as i64,
             quota_bytes: self.keyspace_quota(),
@@ -108,7 +143,6 @@ impl State {
             None
         };
         let before = self.keyspace.store().revision();
-        let lock_ttl = self.keyspace.longer_lock_ttl(&call.operation, known_ttl);
         let ttl = self.keyspace.apply(call, around, effects);
         if let Some(ttl) = lock_ttl.filter(|_| self.keyspace.store().revision() > before) {
             self.note_lock_ttl(ttl);

@@ -1,81 +1,26 @@
-//! When a lock-delay begins and ends. It belongs to the name of a lock, and so outlives the node (guarantees L-5, L-8, L-9).
+//! When a lock-delay begins and ends. It belongs to the name of a lock, and so outlives the node (guarantees L-5, L-8).
 
 use std::sync::Arc;
-
-use twox_hash::XxHash3_64;
 
 use super::State;
 use crate::former_holders::LostLock;
 use crate::handle::Place;
 use crate::lock::{HandleKey, Lock};
 use crate::lock_delay::MAX_ORPHANED_DELAYS;
+use crate::mirror_table::Scope;
 use crate::planted::{self, Bug};
 use crate::version::LAPSE_VERSION;
-use crate::{Event, HandleId, MAX_LEASE_MS, MAX_LOCK_DELAY_MS, Path, Refusal, SessionId};
+use crate::{Event, HandleId, MAX_LEASE_MS, Path, Refusal, SessionId};
 
 /// How many ended lock-delays of deleted nodes are forgotten with each command.
 const CLEARED_PER_COMMAND: usize = 16;
-
-/// A lock that waits for another cell is delayed by this much at a time, so that it is granted soon after that has been heard.
-const AWAITING_STEP_MS: u64 = 250;
-
-/// A longer delay of a new history holds only for etcd's locks, because that of the tree cannot be shortened afterwards.
-const MAX_TREE_DELAY_MS: u64 = 600_000;
-
-/// The delay of a whole subtree is stored below this name, and that of the whole tree as the root's own.
-const SUBTREES: &str = "/ls/delays/";
-
-/// A hash, because the path itself could make the name too long. A collision only delays more locks.
-fn name_of_subtree(top: &Path) -> Path {
-    match top.is_root() {
-        true => Path::root(),
-        false => Path::internal(&format!("{SUBTREES}{:x}", XxHash3_64::oneshot(top.as_str().as_bytes()))),
-    }
-}
 
 impl State {
     /// The cell time at which the next lock-delay ends. The leader proposes a command then.
     pub fn next_lock_delay_ms(&self) -> Option<u64> {
         let of_locks = self.locks.delays.get_min().map(|(end, _)| *end);
-        let of_subtrees = self.subtree_delays().filter(|end_ms| *end_ms > self.time_ms);
-        let of_all = self.orphaned_delay(&Path::root());
-        of_locks.into_iter().chain(of_all).chain(of_subtrees).chain(self.lease_wait_ends(b"")).min()
-    }
-
-    /// Grants no lock for this long, because a new history does not know who holds the locks of the old one. `None` is the
-    /// longest possible lease, plus the longest possible lock-delay. A state of version 1 has no place for it, and is raised.
-    #[doc(hidden)]
-    pub fn delay_all_locks(&mut self, delay_ms: Option<u64>, now_ms: u64) {
-        if delay_ms != Some(0) {
-            self.version = self.version.max(2);
-        }
-        // A state without a time would get the wall clock's with its first entry, which would end the delay.
-        if self.time_ms == 0 && self.version >= 2 {
-            self.time_ms = now_ms;
-        }
-        self.delay_locks_within(&Path::root(), delay_ms);
-        self.await_leases_for(bytes::Bytes::new(), delay_ms);
-    }
-
-    /// The same for the locks of a subtree.
-    pub(crate) fn delay_locks_within(&mut self, top: &Path, delay_ms: Option<u64>) {
-        let delay_ms = delay_ms.unwrap_or(u64::from(MAX_LEASE_MS + MAX_LOCK_DELAY_MS)).min(MAX_TREE_DELAY_MS);
-        let (delays, name) = (&mut self.locks.orphaned_delays, name_of_subtree(top));
-        delays.take(&name);
-        if delay_ms > 0 && !planted::is(Bug::RestoredLocksFree) {
-            delays.insert(name, self.time_ms.saturating_add(delay_ms));
-        }
-        if delays.by_path.len() > MAX_ORPHANED_DELAYS
-            && let Some(earliest) = delays.take_ended(u64::MAX)
-        {
-            self.locks.former_holders.forget(&earliest);
-        }
-    }
-
-    /// Whether a new history delays all locks. Only the rules of [`LAPSE_VERSION`] enforce that.
-    #[doc(hidden)]
-    pub fn delays_all_locks(&self) -> bool {
-        self.orphaned_delay(&Path::root()).is_some()
+        let of_embargoes = self.embargoes.iter().filter_map(|embargo| embargo.until_ms);
+        of_locks.into_iter().chain(of_embargoes).chain(self.next_end_in_version_6()).min()
     }
 
     /// The handles through which a session has lost a lock of this name without confirming that, and the lock generations.
@@ -91,34 +36,13 @@ impl State {
         let is_within = |path: &Path| path == top || path.is_below(top);
         let locks =
             self.locks.table.values().filter(|lock| is_within(&lock.path)).map(|lock| lock.free_at_ms);
-        // The name of a subtree's delay does not tell whether it is below `top`.
-        let others = self.locks.orphaned_delays.by_path.iter();
-        let others = others.filter(|(path, _)| is_within(path) || path.is_root() || path.is_internal());
-        let ends = locks.chain(others.map(|(_, end_ms)| *end_ms)).chain(self.rollback_delay());
-        ends.max().unwrap_or(0).saturating_sub(self.time_ms)
+        let deleted = self.locks.orphaned_delays.by_path.iter().filter(|(path, _)| is_within(path));
+        let end_ms = locks.chain(deleted.map(|(_, end_ms)| *end_ms)).max().unwrap_or(0);
+        end_ms.saturating_sub(self.time_ms).max(self.withheld_within(&Scope::Tree(top.clone())))
     }
 
-    fn subtree_delays(&self) -> impl Iterator<Item = u64> {
-        let following = self.locks.orphaned_delays.by_path.range(Path::internal(SUBTREES)..);
-        following.take_while(|(path, _)| path.is_internal()).map(|(_, end_ms)| *end_ms)
-    }
-
-    /// The delay that a new history has left for a subtree with this path.
-    fn delay_of_history(&self, path: &Path) -> Option<u64> {
-        let first = if self.subtree_delays().next().is_some() { path.clone() } else { Path::root() };
-        let tops = std::iter::successors(Some(first), Path::parent);
-        let ends = tops.filter_map(|top| self.orphaned_delay(&name_of_subtree(&top)));
-        ends.max().filter(|_| self.version >= LAPSE_VERSION)
-    }
-
-    fn orphaned_delay(&self, path: &Path) -> Option<u64> {
+    pub(super) fn orphaned_delay(&self, path: &Path) -> Option<u64> {
         self.locks.orphaned_delays.by_path.get(path).copied().filter(|end_ms| *end_ms > self.time_ms)
-    }
-
-    /// Until when a lock that is free must be delayed, because the cell may have lost a switch or a grant (guarantees M-4, M-5).
-    pub(crate) fn delay_for_holders(&self, path: &Path) -> Option<u64> {
-        self.claims.awaited(self.recent_restart()).filter(|awaited| awaited.has_node(path))?;
-        Some(self.rollback_delay().unwrap_or(self.time_ms.saturating_add(AWAITING_STEP_MS)))
     }
 
     /// Whether a deleted node with this name, or an earlier history, has left a lock-delay that has not ended.

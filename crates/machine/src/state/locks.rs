@@ -75,7 +75,7 @@ impl State {
     ) -> bool {
         let lock = self.locks.table.get(&handle.instance);
         let free = lock.is_none_or(|lock| lock.waiters.is_empty() && lock.takes(shared));
-        if !free || self.inherits_delay(&handle.path) || self.delay_for_holders(&handle.path).is_some() {
+        if !free || self.inherits_delay(&handle.path) || self.withheld_until(&handle.path).is_some() {
             return false;
         }
         self.hold(who, &handle.path, handle.instance, shared, false, events);
@@ -115,7 +115,7 @@ impl State {
         let lock = self.locks.entry(&handle.path, handle.instance);
         lock.waiters.insert(ticket, Waiter { session, handle: id, shared, since_ms: now_ms });
         self.inherit_delay(&handle.path);
-        if let Some(end_ms) = self.delay_for_holders(&handle.path) {
+        if let Some(end_ms) = self.withheld_until(&handle.path) {
             self.delay_lock(&handle.path, end_ms);
         }
         self.handles.place(session, id, Place::Waiting { ticket });
@@ -210,7 +210,7 @@ impl State {
                 }
                 return;
             }
-            if let Some(end_ms) = self.delay_for_holders(&path) {
+            if let Some(end_ms) = self.withheld_until(&path) {
                 return self.delay_lock(&path, end_ms);
             }
             given = true;

@@ -10,7 +10,7 @@ use crate::keyspace::changes::Change;
 use crate::keyspace::link::{Link, Phase};
 use crate::keyspace::{Effects, Error, KeyRange, Operation, Sharing, Totals};
 use crate::mirror_table::Scope;
-use crate::planted::{self, Bug};
+use crate::version::EMBARGO_VERSION;
 use crate::{Path, Refusal};
 
 /// The link is this [internal](Path::is_internal) file.
@@ -48,7 +48,7 @@ pub enum MoveStep {
     End,
     /// Confirms a keep-alive that etcd has answered during a switch, so that it holds whichever side takes charge.
     Renew { id: i64, ttl: i64 },
-    /// Notes that the fence has recorded this time to live of a lock.
+    /// Allows locks with this time to live. Only cell version 6 needs that.
     SetLockTtl(i64),
     /// Records the addresses that the members of etcd advertise now.
     SetMembers(Vec<String>),
@@ -91,6 +91,10 @@ impl Move {
                 match phase {
                     // Clients may have renewed them until now, in etcd.
                     Phase::Leading => state.keyspace.leases.renew_all(state.time_ms),
+                    // Nobody could renew them meanwhile.
+                    Phase::Alone if link.phase == Phase::Returning && state.version >= EMBARGO_VERSION => {
+                        state.keyspace.leases.renew_all(state.time_ms);
+                    }
                     Phase::Following => link.lock_ttl = 0,
                     Phase::Discarded => state.keyspace.clear(),
                     _ => {}
@@ -126,14 +130,13 @@ impl Move {
             // All leases begin anew if the cell takes charge.
             MoveStep::Renew { .. } if is_copy => return Ok(()),
             MoveStep::Renew { id, ttl } => {
-                let is_renewed = state.keyspace.repeat_renewal(id, ttl, &state.claims, state.time_ms);
+                let is_renewed = state.keyspace.repeat_renewal(id, ttl, &state.embargoes, state.time_ms);
                 return is_renewed.then_some(()).ok_or_else(overtaken);
             }
             MoveStep::End
                 if !is_copy && !matches!(link.phase, Phase::Copying | Phase::Draining | Phase::Unfenced) =>
             {
-                // The fence may have been lifted while the cell was down.
-                if link.phase == Phase::Returning {
+                if link.phase == Phase::Returning && state.is_version_6() {
                     state.await_leases(Bytes::new(), state.time_ms);
                 }
                 if !link.phase.is_writable() {
@@ -151,7 +154,14 @@ impl Move {
 }
 
 fn entered(link: Link, phase: Phase) -> Link {
-    Link { phase, turn: link.turn.wrapping_add(1), why: String::new(), trouble: String::new(), ..link }
+    Link {
+        phase,
+        turn: link.turn.wrapping_add(1),
+        why: String::new(),
+        trouble: String::new(),
+        was_alone: false,
+        ..link
+    }
 }
 
 impl State {
@@ -167,14 +177,6 @@ impl State {
         self.etcd_link().map(|link| link.phase)
     }
 
-    /// The time to live of a lock that an operation asks for, if `bramah etcd unfence` would not wait that long.
-    #[doc(hidden)]
-    pub fn unrecorded_lock_ttl(&self, operation: &Operation) -> Option<i64> {
-        let link =
-            self.etcd_link().filter(|link| link.phase.is_writable() && !planted::is(Bug::LockUnrecorded))?;
-        self.keyspace.longer_lock_ttl(operation, link.lock_ttl)
-    }
-
     /// Whether an operation may take a lock that another cell could grant too.
     #[doc(hidden)]
     pub fn may_contend_with_other_cells(&self, operation: &Operation) -> bool {
@@ -184,19 +186,17 @@ impl State {
     /// Whether etcd's answer to a read could tell a waiter that it holds such a lock.
     #[doc(hidden)]
     pub fn has_contested_keys(&self, range: &KeyRange) -> bool {
-        self.claims.contests_keys(self.recent_restart(), |prefix| {
-            range.start.starts_with(prefix) || range.contains(prefix)
-        })
+        let overlaps = |prefix: &[u8]| range.start.starts_with(prefix) || range.contains(prefix);
+        self.embargoes.iter().any(|embargo| matches!(&embargo.scope, Scope::Keys(prefix) if overlaps(prefix)))
     }
 
     /// Refuses to pass a call on to etcd, if the cell would refuse it because of another cell (guarantee M-4).
     #[doc(hidden)]
     pub fn permit_passing_on(&self, operation: &Operation) -> Result<(), Error> {
-        let (claims, is_fenced) = (&self.claims, self.is_fenced());
-        let awaited = claims.awaited(self.recent_restart());
+        let (embargoes, is_fenced) = (&self.embargoes, self.is_fenced());
         self.keyspace.respect_other_cells(
             operation,
-            &Sharing { version: self.version, mirrors: &self.mirrors, is_fenced, claims, awaited },
+            &Sharing { version: self.version, mirrors: &self.mirrors, is_fenced, embargoes },
         )
     }
 
@@ -256,6 +256,7 @@ impl State {
                     shortest_ttl: 0,
                     secret,
                     fence_digest: None,
+                    was_alone: false,
                 };
                 self.set_etcd_link(Some(link));
                 return Ok(());
@@ -285,12 +286,9 @@ impl State {
                 "the keyspace is full; give the replicas more memory, or raise the quota of /",
             ));
         }
-        let awaited = self.claims.awaited(self.recent_restart());
         for (done, changes) in revisions.into_iter().enumerate() {
             // etcd ends leases by itself, but a waiter learns of its turn only from the copy (guarantee M-4).
-            if awaited
-                .is_some_and(|awaited| changes.iter().any(|it| self.keyspace.passes_on_lock(it, awaited)))
-            {
+            if changes.iter().any(|it| self.keyspace.passes_on_lock(it, &self.embargoes)) {
                 if done > 0 {
                     break;
                 }
@@ -309,11 +307,14 @@ impl State {
         let Some(link) = self.etcd_link().map(|link| Link::clone(link)) else { return };
         let why = match link.phase {
             Phase::Leading | Phase::Draining => String::new(),
-            // A reason says that the standby had ended.
             Phase::Alone => link.why.clone(),
             _ => return,
         };
-        self.set_etcd_link(Some(Link { why, ..entered(link, Phase::Returning) }));
+        self.set_etcd_link(Some(Link {
+            why,
+            was_alone: link.phase == Phase::Alone,
+            ..entered(link, Phase::Returning)
+        }));
     }
 
     /// After the restored moment, either side may have taken over.

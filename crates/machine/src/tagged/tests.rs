@@ -61,7 +61,10 @@ fn a_command_keeps_its_sender_its_place_and_its_conditions() {
     let encoded = batch(&[&add_one(), &tagged]);
     let entry = LogEntry::decode(&encoded).unwrap();
     assert_eq!(entry.batch.requests[1].identity, key("k"));
-    assert_eq!((entry.tagged, entry.conditions), (vec![(1, Op::SetCapacity(None))], vec![(1, conditions)]));
+    assert_eq!(
+        (entry.tagged, entry.conditions),
+        (vec![(1, Op::SetCapacity(SetCapacity::decode(None)))], vec![(1, conditions)])
+    );
     assert_eq!(batch_without_secrets(encoded.clone()), Ok(encoded));
 }
 
@@ -141,8 +144,8 @@ fn fuzz_tagged_requests() {
         let Ok(entry) = decoded else { return };
         if let [(_, Op::SetCapacity(capacity))] = entry.tagged[..] {
             let conditions = entry.conditions.first().map_or(Conditions::NONE, |(_, own)| own.clone());
-            let again =
-                encode_tagged(&entry.batch.requests[0].identity, &Probe(capacity), &conditions).unwrap();
+            let again = encode_tagged(&entry.batch.requests[0].identity, &Probe(capacity.bytes), &conditions)
+                .unwrap();
             assert!(again.len() < bytes.len() || again == bytes, "it was encoded to other bytes");
         }
         assert_eq!(Cell::newest().state.apply_batch(&encoded, 1, &mut Vec::new()).map(|it| it.len()), Ok(1));

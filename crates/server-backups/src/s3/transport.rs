@@ -39,11 +39,11 @@ impl HttpService for Transport {
         let (until, mut backoff) = (Instant::now() + self.patience, Backoff::up_to(LONGEST_PAUSE));
         loop {
             let answer = self.exchange(request.clone()).await;
-            let is_passing = match &answer {
-                Ok(response) => matches!(response.status().as_u16(), 408 | 429 | 502..=504),
+            let may_pass = match &answer {
+                Ok(response) => is_passing(response.status()),
                 Err(_) => self.has_answered.load(Ordering::Relaxed),
             };
-            if !is_passing || Instant::now() >= until {
+            if !may_pass || Instant::now() >= until {
                 return answer;
             }
             if !backoff.is_failing() {
@@ -60,22 +60,23 @@ impl Transport {
             && request.uri().query().is_some_and(|it| it.contains("list-type="));
         let response = self.client.execute(request).await?;
         self.has_answered.store(true, Ordering::Relaxed);
-        if !lists
-            && ![StatusCode::BAD_REQUEST, StatusCode::INTERNAL_SERVER_ERROR].contains(&response.status())
-        {
+        if !lists && response.status() != StatusCode::BAD_REQUEST {
             return Ok(response);
         }
         let (mut head, body) = response.into_parts();
         let text = String::from_utf8_lossy(&body.bytes().await?).into_owned();
-        // Amazon asks for these two to be repeated.
+        // Amazon asks for this one to be repeated.
         if text.contains("<Code>RequestTimeout</Code>") {
             head.status = StatusCode::REQUEST_TIMEOUT;
-        } else if text.contains("<Code>InternalError</Code>") {
-            head.status = StatusCode::SERVICE_UNAVAILABLE;
         }
         let text = without_foreign(&without_foreign(&text, "Contents", "Key"), "CommonPrefixes", "Prefix");
         Ok(HttpResponse::from_parts(head, text.into()))
     }
+}
+
+/// A gateway in front of the store sends these too, without Amazon's XML.
+fn is_passing(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 408 | 429 | 500 | 502..=504)
 }
 
 /// Removes the elements of a listing whose `name` is legal in S3, but is no path, such as `a//b`.
@@ -120,7 +121,8 @@ mod tests {
         let listing =
             format!("<ListBucketResult>{}{}{foreign}</ListBucketResult>", object("a//b"), object("ours"));
         let errors =
-            [(400, "<Code>RequestTimeout</Code>")].into_iter().chain([(503, "<Code>SlowDown</Code>"); 5]);
+            [(400, "<Code>RequestTimeout</Code>")].into_iter().chain([(503, "<Code>SlowDown</Code>"); 2]);
+        let errors = errors.chain([(500, "a gateway has failed"); 5]);
         let serve = async {
             for (status, body) in errors.chain([(200, &*listing)]) {
                 let (mut stream, mut request) = (listener.accept().await.unwrap().0, Vec::new());

@@ -1,10 +1,13 @@
 //! Checks the fence while the cell is in charge, and stops one side if it is gone (guarantees V-7 and V-8).
 
+use std::time::Duration;
+
 use bramah_etcd::Status;
 use bramah_etcd::moving::{Standing, block_writes, fence, standing};
+use bramah_machine::internal::RESTART_WAIT_MS;
 use bramah_machine::internal::moving::{Link, Phase};
 use bramah_machine::planted::{self, Bug};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::leases::LEASE_PAUSE;
 use super::record::explained;
@@ -26,15 +29,28 @@ impl Etcd {
         Ok(standing)
     }
 
-    pub(super) async fn return_from_restart(&self, link: &Link) -> Result<(), Status> {
-        let (phase, why) = match self.check_fence().await? {
-            Standing::Closed(_) | Standing::Blocked if link.why.is_empty() => (Phase::Leading, ""),
-            Standing::Closed(_) | Standing::Blocked => (Phase::Alone, &*link.why),
-            _ if planted::is(Bug::AbandonedCellServes) => (Phase::Leading, ""),
+    /// An etcd that does not answer in time is taken to be fenced. The duties of the next phase warn, and keep looking.
+    pub(super) async fn return_from_restart(&self, link: &Link, began: Instant) -> Result<(), Status> {
+        let until = began + Duration::from_millis(RESTART_WAIT_MS);
+        let is_given_up = match timeout_at(until, self.check_fence()).await {
+            Ok(Ok(Standing::Closed(_) | Standing::Blocked)) => false,
             // An operator may have replaced the stopped cell by a restored etcd.
-            Standing::Open | Standing::Abandoned | Standing::Foreign => (Phase::Unfenced, ""),
+            Ok(Ok(Standing::Open | Standing::Abandoned | Standing::Foreign)) => {
+                !planted::is(Bug::AbandonedCellServes)
+            }
+            Ok(Err(status)) if Instant::now() < until => return Err(status),
+            Ok(Err(_)) | Err(_) => {
+                tracing::warn!(
+                    "the standby etcd has not answered since all replicas restarted, so the cell serves without it"
+                );
+                false
+            }
         };
-        self.enter(link.turn, phase, why).await
+        match (is_given_up, link.was_alone) {
+            (true, _) => self.enter(link.turn, Phase::Unfenced, "").await,
+            (false, true) => self.enter(link.turn, Phase::Alone, &link.why).await,
+            (false, false) => self.enter(link.turn, Phase::Leading, "").await,
+        }
     }
 
     /// The fence matters without a standby too. No switch back can follow, so etcd may be blocked for good.

@@ -107,10 +107,6 @@ impl Etcd {
     async fn keep(&self, link: &Link, force: bool) -> Result<(), Status> {
         let is_restored = link.phase == Phase::Restored;
         let seen = self.look_at_etcd(force).await?;
-        // A restored cell may not know its later locks.
-        if let Some(ttl) = seen.as_ref().and_then(|it| i64::try_from(it.fence.as_ref()?.lock_ttl).ok()) {
-            self.take_step(link.turn, MoveStep::SetLockTtl(ttl)).await?;
-        }
         match seen {
             Some(Seen { standing: Standing::Foreign, .. }) => {
                 return Err(refusal(

@@ -28,6 +28,11 @@ const FROZEN_AUTH: Status = Status::of(
     "etcdserver: users and roles cannot be changed before `bramah etcd finish`",
 );
 
+const RETURNING: Status = Status::of(
+    Code::Unavailable,
+    "etcdserver: all replicas have restarted, and wait for at most 10 s to see whether the standby etcd was put in charge",
+);
+
 impl Etcd {
     /// Whether calls go to etcd, as far as this replica knows.
     pub(crate) fn is_at_etcd(&self) -> bool {
@@ -91,7 +96,7 @@ impl Etcd {
     async fn outwait(&self, link: &Link, passage: &Passage) -> Result<(), Status> {
         timeout_at(passage.deadline, self.until_turn_ends(link.turn))
             .await
-            .map_err(|_| Error::Importing.into())
+            .map_err(|_| if link.phase == Phase::Returning { RETURNING } else { Error::Importing.into() })
     }
 
     /// After a barrier: waits until the copy has all that etcd has acknowledged.
@@ -246,7 +251,11 @@ impl Handler {
                     etcd.outwait(&link, passage).await?
                 }
                 (link, _) => {
-                    self.announce_lock(operation, passage.deadline).await?;
+                    // Cell version 6 refuses a lock until the move has noted its lease.
+                    if let Some(ttl) = self.cell().read(|state| state.unrecorded_lock_ttl(operation)) {
+                        self.permit(|access| operation.permit(&access)).await?;
+                        let _ = etcd.note(MoveStep::SetLockTtl(ttl)).await;
+                    }
                     match self.write_here(operation.clone()).await {
                         // A switch has overtaken it, or this replica did not know the lease of the lock yet.
                         Err(status)
@@ -265,7 +274,10 @@ impl Handler {
         if self.cell().read(|state| state.may_contend_with_other_cells(operation)) {
             self.etcd.pass_entry().await?;
         }
-        Ok(self.cell().read(|state| state.permit_passing_on(operation))?)
+        match self.cell().read(|state| state.permit_passing_on(operation)) {
+            Ok(()) => Ok(()),
+            Err(error) => Err(self.refusal(operation, error).await),
+        }
     }
 
     /// Takes the memory for etcd's response to a write, which arrives in one piece. The copy tells how long it will be.

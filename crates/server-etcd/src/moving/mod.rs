@@ -11,7 +11,6 @@ mod readiness;
 mod members;
 mod leases;
 mod fence_checks;
-mod long_locks;
 mod pauses;
 mod passage;
 mod keep_alives;

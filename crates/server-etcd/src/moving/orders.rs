@@ -128,7 +128,7 @@ impl Etcd {
         }
         if let left @ 1.. = self.front.cell.read(|state| state.lease_wait_within(b"")).div_ceil(1_000) {
             return Err(refusal(format_args!(
-                "the cell was restored or rolled back, and would grant no lock for {left} s; switch after that"
+                "the cell was restored, and would grant no lock for {left} s; switch after that"
             )));
         }
         // A new member may have direct clients.

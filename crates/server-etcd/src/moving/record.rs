@@ -85,11 +85,7 @@ impl Etcd {
         // A member that is leaving has no address.
         let replicas = replicas.filter(|it| !it.is_empty()).collect();
         let is_outdated = self.link().is_some_and(|link| link.phase == Phase::Alone);
-        Reliance {
-            replicas,
-            is_outdated,
-            lock_ttl: cell.read(|state| state.progress().lock_ttl.unsigned_abs()),
-        }
+        Reliance { replicas, is_outdated, lock_ttl: bramah_machine::internal::HISTORY_DELAY_MS / 1_000 }
     }
 
     pub(super) fn revision(&self) -> i64 {

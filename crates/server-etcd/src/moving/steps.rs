@@ -30,8 +30,6 @@ const STANDBY_BEHIND: &str = "etcd did not get the last writes in time; try agai
 
 const TAKEN: &str = "the fence was lifted meanwhile, or belongs to another cell";
 
-const RETURNING: &str = "the keyspace is closed until the restarted cell has seen that etcd is still fenced, or until `bramah etcd finish`";
-
 /// Runs for as long as it is polled.
 pub(crate) async fn carry_out_move(etcd: Arc<Etcd>) {
     let cell = &etcd.front.cell;
@@ -114,7 +112,7 @@ impl Etcd {
                 Phase::Preparing => self.prepare(link).await,
                 Phase::Switching => self.take_over(link.turn).await,
                 Phase::Opening => self.open(link).await,
-                Phase::Returning => self.return_from_restart(link).await,
+                Phase::Returning => self.return_from_restart(link, began).await,
                 Phase::Alone => self.watch_fence(link.turn).await,
                 Phase::Draining => {
                     sleep(SWITCH_LIMIT.saturating_sub(began.elapsed())).await;
@@ -127,9 +125,7 @@ impl Etcd {
                     Phase::Preparing | Phase::Switching => {
                         self.enter(link.turn, Phase::Opening, status).await
                     }
-                    Phase::Returning => {
-                        self.report(None, format!("{RETURNING}: {}", explained(&status))).await
-                    }
+                    Phase::Returning => Ok(()),
                     _ => {
                         self.report(None, format!("the fence cannot be lifted: {}", explained(&status))).await
                     }
@@ -162,11 +158,9 @@ impl Etcd {
         let changed =
             renewed.into_iter().filter(|(id, ttl)| *ttl > 0 && ours.get(*id).is_none_or(|it| it.ttl != *ttl));
         self.align(turn, &Vec::from_iter(changed.map(|(id, ttl)| (id, Some(ttl))))).await?;
-        let reliance = self.first_reliance().await?;
         // Last, because a change of Auth makes etcd put off the revocation of an expired lease.
         self.confirm_turn(turn).await?;
-        fence::prepare(&etcd.inside, &auth, user, password, &reliance).await?;
-        self.take_step(turn, MoveStep::SetLockTtl(reliance.lock_ttl as i64)).await?;
+        fence::prepare(&etcd.inside, &auth, user, password, &self.reliance()).await?;
         // These changes have invalidated JWTs. Calls that wait for new ones should not wait for the switch as well.
         let _ = etcd.outside.header().await;
         self.enter(turn, Phase::Switching, "").await
@@ -192,7 +186,6 @@ impl Etcd {
         let behind = |_| refusal("the copy did not get the last writes in time");
         timeout(CALL_LIMIT / 2, self.until_revision(revision)).await.map_err(behind)?;
         self.copy_leases(&etcd.inside, turn, -1).await?;
-        self.announce_copied_locks(turn).await?;
         self.take_step(
             turn,
             MoveStep::Enter { phase: Phase::Leading, revision: Some(revision), why: String::new() },

@@ -1,8 +1,9 @@
-//! The metrics of mirrors. Everybody may read metrics, so they name source cells, and no paths.
+//! The metrics of mirrors and of withheld locks. Everybody may read metrics, so they name source cells, and no paths.
 
 use std::collections::BTreeMap;
 
 use bramah_machine::State;
+use bramah_machine::internal::{Cause, notices};
 use bramah_metrics::MetricsText;
 use bramah_wire::mirrors::mirror_status::State::{Copying, Following, Interrupted, Stopped};
 
@@ -10,6 +11,14 @@ use super::text::Metrics;
 use crate::warnings::mirror_status::{Now, age_ms, state_of};
 
 pub(super) fn write(text: &mut MetricsText, state: &State, now: Now) {
+    let (notices, mut embargoes) =
+        (notices(state), text.gauge("lock_embargoes", "Number of scopes whose locks are withheld, by cause"));
+    for cause in Cause::NAMES {
+        embargoes.sample(
+            &[("cause", cause)],
+            notices.iter().filter(|it| it.embargo.cause.name() == cause).count(),
+        );
+    }
     let mut by_source = BTreeMap::<&str, Vec<_>>::new();
     state.mirrors().for_each(|mirror| by_source.entry(&mirror.cell).or_default().push(mirror));
     // Without any sample, a cell without mirrors would look like a misspelt query.

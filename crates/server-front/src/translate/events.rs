@@ -1,11 +1,13 @@
 //! Events, and the relation of handles to their locks, as gRPC messages.
 
 use bramah_cell::{Interest, Kinds};
+use bramah_machine::internal::notice_at;
 use bramah_machine::{Change, Event, Extent, Handle, HandleId, Place, SessionId, State};
 use bramah_wire::v1;
 use bramah_wire::v1::event::Kind;
 use bramah_wire::v1::handle_state::Place as WirePlace;
 
+use super::embargoes::embargo;
 use super::failures::invalid;
 use super::names::parse_name;
 use super::outcomes::kind;
@@ -106,7 +108,10 @@ pub fn handle_states(state: &State, session: SessionId) -> Vec<v1::HandleState> 
 fn handle_state(state: &State, session: SessionId, id: HandleId, handle: &Handle) -> v1::HandleState {
     match handle.place {
         Place::Apart => handle_state_at(state, session, id, WirePlace::Apart),
-        Place::Waiting { .. } => handle_state_at(state, session, id, WirePlace::Waiting),
+        Place::Waiting { .. } => v1::HandleState {
+            embargo: notice_at(state, &handle.path).as_ref().map(embargo),
+            ..handle_state_at(state, session, id, WirePlace::Waiting)
+        },
         Place::Holding { generation } => v1::HandleState {
             lock_generation: generation,
             shared: state.sequencer_of(handle).is_some_and(|sequencer| sequencer.shared),

@@ -1,8 +1,8 @@
 //! Errors as gRPC messages. No other code translates refusals to codes.
 
 use bramah_cell::ProposeError;
-use bramah_machine::internal::Failure;
-use bramah_machine::{BatchError, Refusal};
+use bramah_machine::internal::{Failure, Notice};
+use bramah_machine::{BatchError, Invalid, Path, Refusal};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::{Code, Reason};
 use bramah_wire::v1::outcome::Outcome as Reply;
@@ -26,7 +26,7 @@ pub fn unavailable(why: impl Into<String>) -> v1::Failure {
 
 /// A failure because this cell does not own a path, or the client's map is out of date.
 pub fn wrong_cell(why: &str) -> v1::Failure {
-    refused(&Failure::WrongCell { why: why.to_owned() }.into())
+    refused_for(Failure::WrongCell { why: why.to_owned() })
 }
 
 /// A failure because the request does not fit into a log entry.
@@ -43,19 +43,31 @@ pub fn failure(code: Code, message: String) -> v1::Failure {
     v1::Failure { code: code.into(), message, ..v1::Failure::default() }
 }
 
-/// A refusal of the state machine: the command was not done.
+/// The same as [`refused_for`], for a refusal in its released form.
 pub fn refused(refusal: &Refusal) -> v1::Failure {
-    let (code, reason) = classify(refusal);
-    detailed(refusal, v1::Failure { reason: reason.into(), ..failure(code, refusal.to_string()) })
+    refused_for(Failure::of_released(refusal.clone()))
 }
 
-fn classify(refusal: &Refusal) -> (Code, Reason) {
-    match Failure::from(refusal) {
+/// A refusal of the state machine: the command was not done.
+pub fn refused_for(cause: Failure) -> v1::Failure {
+    let (code, reason) = match &cause {
+        Failure::Plain(refusal) => return detailed(refusal, failure(code(refusal), refusal.to_string())),
         Failure::WrongCell { .. } => (Code::InvalidArgument, Reason::WrongCell),
         Failure::TokenRevoked => (Code::Unauthenticated, Reason::TokenRevoked),
         // A new leader may begin a step before it has applied the last one of its predecessor.
         Failure::MirrorOvertaken => (Code::Unavailable, Reason::MirrorOvertaken),
-        Failure::Plain(refusal) => (code(&refusal), Reason::Unspecified),
+        Failure::Withheld { path, notice, .. } => return withheld(path, notice),
+    };
+    v1::Failure { reason: reason.into(), ..failure(code, Refusal::from(cause).to_string()) }
+}
+
+/// The failure of a lock that is withheld.
+pub fn withheld(path: &Path, notice: &Notice) -> v1::Failure {
+    let code = if notice.embargo.refuses() { Code::InvalidArgument } else { Code::LockHeld };
+    v1::Failure {
+        reason: Reason::LockWithheld.into(),
+        retry_after_ms: notice.left_ms().map_or(0, |left_ms| left_ms.try_into().unwrap_or(u32::MAX)),
+        ..failure(code, format!("the lock {path} is {notice}"))
     }
 }
 
@@ -113,6 +125,9 @@ fn detailed(refusal: &Refusal, failure: v1::Failure) -> v1::Failure {
         | Refusal::EntryFull => v1::Failure { retry_after_ms: RETRY_AFTER_MS, ..failure },
         // The first copy was done.
         Refusal::StaleDuplicate { .. } => v1::Failure { may_have_been_done: true, ..failure },
+        Refusal::Invalid(Invalid::TooManyDeleted(_)) => {
+            v1::Failure { reason: Reason::TreeTooLarge.into(), ..failure }
+        }
         Refusal::TxnRefused { part, why } => v1::Failure { part: Some(*part), ..detailed(why, failure) },
         _ => failure,
     }

@@ -1,6 +1,7 @@
 //! Translates between gRPC messages and the state machine: operations to commands, and outcomes, failures and
 //! events to messages.
 
+mod embargoes;
 mod failures;
 mod names;
 mod operations;
@@ -11,7 +12,7 @@ mod reads;
 use std::time::Duration;
 
 use bramah_cell::Cell;
-use bramah_machine::internal::{LAPSE_VERSION, writes_map};
+use bramah_machine::internal::{EMBARGO_VERSION, LAPSE_VERSION, writes_map};
 use bramah_machine::{Command, HISTORY_VERSION, Identity, Principal, State};
 use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
 use bramah_wire::v1;
@@ -20,29 +21,33 @@ use tokio::time::Instant;
 
 pub use events::{changed_handle, event, handle_states, interest};
 pub use failures::{
-    batch_failure, failed, failure, invalid, propose_failure, refused, unavailable, wrong_cell,
+    batch_failure, failed, failure, invalid, propose_failure, refused, refused_for, unavailable, withheld,
+    wrong_cell,
 };
 pub use names::{THROUGH_MOUNT, parse_name, without_mount};
 pub(crate) use operations::work;
-pub use operations::{Read, Work};
+pub use operations::{Extras, Read, Work};
 pub use outcomes::{named_sequencer, outcomes, sequencer, stat};
 pub use reads::{Caller, read};
 
 /// Translates an operation for this cell, unless some of its members could not read the command.
 pub fn work_for(cell: &Cell, operation: Option<v1::Operation>) -> Result<Work, v1::Failure> {
     let mut work = work(operation, cell.name())?;
-    if let Work::Write(Command::OpenNode(open), _) = &mut work
-        && open.acquires().is_some()
-        && cell.read(State::version) < LAPSE_VERSION
+    if let Work::Write(Command::OpenNode(open), extras) = &mut work
+        && let Some(shared) = extras.acquire
     {
-        // The client acquires the lock with a call of its own.
-        open.within = None;
+        match cell.read(State::version) {
+            EMBARGO_VERSION.. => {}
+            LAPSE_VERSION => (*open, extras.acquire) = (open.clone().acquiring(shared), None),
+            // The client acquires the lock with a call of its own.
+            _ => extras.acquire = None,
+        }
     }
     if let Work::Write(Command::DeclareCache(_), _) = work {
         cell.read(State::check_caching).map_err(|refusal| refused(&refusal))?;
     }
-    if let Work::Write(command, mounted) = &work
-        && (mounted.is_some() || writes_map(command))
+    if let Work::Write(command, extras) = &work
+        && (extras.mounted.is_some() || writes_map(command))
         && cell.read(State::version) < HISTORY_VERSION
     {
         let why = "several cells need version 5, which this cell does not use yet; upgrade all its replicas";

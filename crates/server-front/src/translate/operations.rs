@@ -33,9 +33,14 @@ const MAX_LIST: u32 = 1_000;
 
 /// What a caller asks for: a change of the state, or a read.
 pub enum Work {
-    /// The path is for [`Conditions::mounted`](bramah_machine::Conditions::mounted).
-    Write(Command, Option<Path>),
+    Write(Command, Extras),
     Read(Read),
+}
+
+/// The fields of the [`Conditions`](bramah_machine::Conditions) that follow from the operation.
+pub struct Extras {
+    pub mounted: Option<Path>,
+    pub acquire: Option<bool>,
 }
 
 /// The kinds of reads.
@@ -153,7 +158,9 @@ impl Names<'_> {
             Some(path) => Work::Read(Read::Mounted(path.clone(), Box::new(read))),
             None => Work::Read(read),
         };
-        let write = |command| Work::Write(command, self.mounted.get().cloned());
+        let acquiring =
+            |command, acquire| Work::Write(command, Extras { mounted: self.mounted.get().cloned(), acquire });
+        let write = |command| acquiring(command, None);
         Ok(match operation {
             Operation::GetContents(o) if o.path == MAP_PATH => read(Read::Map(self.cell.to_owned())),
             Operation::GetContents(o) => read(self.node(&o.path, NodeRead::Contents)?),
@@ -183,7 +190,10 @@ impl Names<'_> {
                 write(Command::DeclareCache(DeclareCache { path: self.path(&o.path)? }))
             }
             Operation::Txn(o) => write(Command::Txn(self.txn(o)?)),
-            Operation::OpenNode(o) => write(Command::OpenNode(self.open_node(o)?)),
+            Operation::OpenNode(o) => {
+                let acquire = (o.try_acquire && o.within == 0).then_some(o.shared);
+                acquiring(Command::OpenNode(self.open_node(o)?), acquire)
+            }
             Operation::SetSequencer(o) => {
                 let sequencer = o.sequencer.map(|sequencer| self.sequencer(Some(sequencer))).transpose()?;
                 write(Command::SetSequencer(SetSequencer { handle: HandleId(o.handle), sequencer }))
@@ -245,14 +255,13 @@ impl Names<'_> {
 
     fn open_node(&self, o: v1::OpenNode) -> Translated<OpenNode> {
         let v1::Mode { read, write, change_acl } = o.mode.unwrap_or_default();
-        let open = OpenNode {
+        Ok(OpenNode {
             path: self.path(&o.path)?,
             mode: Mode { read, write, change_acl },
             create: o.create.map(creation).transpose()?,
             lock_delay_ms: o.lock_delay_ms,
             within: (o.within != 0).then_some(HandleId(o.within)),
-        };
-        Ok(if o.try_acquire { open.acquiring(o.shared) } else { open })
+        })
     }
 
     fn sequencer(&self, sequencer: Option<v1::Sequencer>) -> Translated<Sequencer> {

@@ -1,16 +1,19 @@
 //! Translates the outcomes of commands.
 
-use bramah_cell::{Outcomes, ProposeError};
-use bramah_machine::{AclNames, Answer, HandleId, NodeKind, Outcome, Refusal, Sequencer, Stat, State};
+use bramah_cell::ProposeError;
+use bramah_cell::internal::Responses;
+use bramah_machine::internal::{self as machine, Failure, Opened, Response, has_moved, revealed};
+use bramah_machine::{AclNames, Answer, HandleId, NodeKind, Refusal, Sequencer, Stat, State};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::handle_state::Place;
 use bramah_wire::v1::outcome::Outcome as Reply;
 
-use super::failures::{failed, failure, propose_failure, refused};
+use super::embargoes::embargo;
+use super::failures::{failed, failure, propose_failure, refused_for};
 
 /// The outcome of each request of a submission. If it failed as a whole, that failure repeats without end.
-pub fn outcomes(result: Result<Outcomes, ProposeError>) -> impl Iterator<Item = v1::Outcome> {
+pub fn outcomes(result: Result<Responses, ProposeError>) -> impl Iterator<Item = v1::Outcome> {
     let failure = result.as_ref().err().map(|error| failed(propose_failure(error)));
     let (list, tried_before) = result.map(|it| (it.list, it.tried_before)).unwrap_or_default();
     list.into_iter().map(move |one| outcome(one, tried_before)).chain(failure.into_iter().cycle())
@@ -18,14 +21,33 @@ pub fn outcomes(result: Result<Outcomes, ProposeError>) -> impl Iterator<Item = 
 
 /// Translates an outcome of the state machine. `tried_before`: another copy of the command may have been
 /// done.
-fn outcome(outcome: Outcome, tried_before: bool) -> v1::Outcome {
-    let reply = match outcome {
-        Ok(answer) => answered(answer),
+fn outcome(response: Response, tried_before: bool) -> v1::Outcome {
+    let reply = match revealed(response) {
+        Ok(machine::Reply::Opened(Opened {
+            handle: HandleId(handle),
+            instance,
+            created,
+            acquired,
+            has_moved,
+            ..
+        })) => {
+            let lock_generation = acquired.map_or(0, |(generation, _)| generation);
+            Reply::NodeOpened(v1::NodeOpened { handle, instance, created, lock_generation, has_moved })
+        }
+        Ok(machine::Reply::Withheld { waiters, notice }) => {
+            let state = v1::HandleState { embargo: Some(embargo(&notice)), ..at(Place::Waiting) };
+            Reply::Lock(v1::LockState { state: Some(state), waiters })
+        }
+        Ok(
+            reply @ (machine::Reply::Plain(_)
+            | machine::Reply::LeaseRenewed(_)
+            | machine::Reply::MirrorEnded(_)),
+        ) => answered(reply.into()),
         Err(refusal) => {
             // Only a session that ended hides the outcome of the other copy; otherwise that outcome is
             // returned again.
-            let hidden = tried_before && matches!(refusal, Refusal::SessionExpired { .. });
-            let failure = refused(&refusal);
+            let hidden = tried_before && matches!(refusal, Failure::Plain(Refusal::SessionExpired { .. }));
+            let failure = refused_for(refusal);
             Reply::Failure(v1::Failure {
                 may_have_been_done: failure.may_have_been_done || hidden,
                 ..failure
@@ -44,7 +66,7 @@ fn answered(answer: Answer) -> Reply {
         Answer::Counter { value, revision } => Reply::Counter(v1::CounterValue { value, revision }),
         Answer::Done => Reply::Done(v1::Done {}),
         Answer::NodeOpened { handle: HandleId(handle), instance, created } => {
-            Reply::NodeOpened(v1::NodeOpened { handle, instance, created, lock_generation: 0 })
+            Reply::NodeOpened(v1::NodeOpened { handle, instance, created, ..Default::default() })
         }
         Answer::LockAcquired { generation, shared } => {
             let state = v1::HandleState { lock_generation: generation, shared, ..at(Place::Holding) };
@@ -55,18 +77,6 @@ fn answered(answer: Answer) -> Reply {
         }
         Answer::LockApart => Reply::Lock(v1::LockState { state: Some(at(Place::Apart)), waiters: 0 }),
         Answer::Txn { held, answers } => {
-            if let [
-                Answer::NodeOpened { handle, instance, created },
-                Answer::LockAcquired { generation, .. },
-            ] = answers[..]
-            {
-                return Reply::NodeOpened(v1::NodeOpened {
-                    handle: handle.0,
-                    instance,
-                    created,
-                    lock_generation: generation,
-                });
-            }
             let done = |answer| v1::Outcome { outcome: Some(answered(answer)) };
             Reply::Txn(v1::TxnDone { held, outcomes: answers.into_iter().map(done).collect() })
         }
@@ -118,10 +128,10 @@ pub fn sequencer(sequencer: Sequencer) -> v1::Sequencer {
     v1::Sequencer { path: path.as_str().to_owned(), instance, generation, shared }
 }
 
-/// A sequencer that names its cell, if the cell knows others.
+/// A sequencer that names its cell, if the cell knows others and the lock has always been its own.
 pub fn named_sequencer(held: Sequencer, state: &State, cell: &str) -> v1::Sequencer {
-    let short = sequencer(held);
-    if state.cell_map().cells.is_empty() {
+    let (has_moved, short) = (has_moved(state, &held.path), sequencer(held));
+    if has_moved || state.cell_map().cells.is_empty() {
         return short;
     }
     v1::Sequencer { path: format!("/ls/{cell}{}", short.path.trim_end_matches('/')), ..short }

@@ -1,5 +1,9 @@
 //! Reads the state with the permissions of the caller, which decide what it sees (guarantee A-2).
 
+use bramah_machine::internal::{
+    Failure, Notice, check_mounted, check_owned, has_moved, may_know, notice_at, notices,
+};
+use bramah_machine::mirror::Scope;
 use bramah_machine::{
     DirectoryEntry, Extent, HandleId, Lock, Path, Permissions, Place, Principal, Readable, Refusal, Session,
     SessionId, State,
@@ -9,7 +13,8 @@ use bramah_wire::v1::failure::Code;
 use bramah_wire::v1::outcome::Outcome as Reply;
 use prost::Message;
 
-use super::failures::{failed, failure, refused};
+use super::embargoes::withheld_locks;
+use super::failures::{failed, failure, refused_for};
 use super::operations::{NodeRead, Read};
 use super::outcomes::{sequencer, stat};
 use crate::pinned::PinnedStates;
@@ -55,16 +60,16 @@ impl StateReader<'_> {
     fn read(&self, read: &Read) -> Result<Reply, v1::Failure> {
         match read {
             Read::Mounted(path, read) => {
-                self.state.check_mounted(path).map_err(refuse).and_then(|()| self.read(read))
+                check_mounted(self.state, path).map_err(refuse).and_then(|()| self.read(read))
             }
             Read::Map(cell) => Ok(self.map(cell)),
             Read::Node(path, extent, node_read) => {
-                self.state.check_owned(path, *extent).map_err(refuse)?;
+                check_owned(self.state, path, *extent).map_err(refuse)?;
                 self.node(&self.permissions.read(path).map_err(refuse)?, node_read)
             }
             Read::OnHandle(handle, node_read) => {
                 let node = self.permissions.read_through(self.caller.session()?, *handle).map_err(refuse)?;
-                self.state.check_owned(node.path(), node_read.extent()).map_err(refuse)?;
+                check_owned(self.state, node.path(), node_read.extent()).map_err(refuse)?;
                 self.node(&node, node_read)
             }
             Read::SequencerOf(handle) => {
@@ -72,21 +77,31 @@ impl StateReader<'_> {
                 held.map(|held| Reply::Sequencer(sequencer(held))).map_err(refuse)
             }
             Read::Check(sequencer) => {
-                let checked = self.permissions.check_sequencer(sequencer);
-                checked.map(|()| Reply::Done(v1::Done {})).map_err(refuse)
+                let mut checked = self.permissions.check_sequencer(sequencer).map_err(refuse);
+                if let Err(failure) = &mut checked
+                    && let Some(mirror) =
+                        self.state.mirror_around(&self.caller.principal, &Scope::Tree(sequencer.path.clone()))
+                {
+                    failure.message = format!(
+                        "{} is in a mirror; check its sequencers in the cell {}",
+                        sequencer.path, mirror.cell
+                    );
+                }
+                checked.map(|()| Reply::Done(v1::Done {}))
             }
             Read::Locks { below, extent, after, limit, waited_for } => {
-                self.state.check_owned(below, *extent).map_err(refuse)?;
+                check_owned(self.state, below, *extent).map_err(refuse)?;
                 let found = self.permissions.locks_below(below, after.as_ref());
-                Ok(self.locks(found.filter(|lock| !waited_for || lock.waiters().next().is_some()), *limit))
+                let page =
+                    self.locks(found.filter(|lock| !waited_for || lock.waiters().next().is_some()), *limit);
+                Ok(Reply::Locks(v1::LockPage { withheld: self.withheld_below(below), ..page }))
             }
             Read::Sessions { after, limit } => Ok(self.sessions(*after, *limit)),
             Read::Quota(path) => {
                 // Each cell has its own quota for its part of a spread directory.
                 let is_spread =
                     self.state.cell_map().mount_at(path).is_some_and(|mount| mount.cells.len() > 1);
-                self.state
-                    .check_owned(path, if is_spread { Extent::Part(None) } else { Extent::Node })
+                check_owned(self.state, path, if is_spread { Extent::Part(None) } else { Extent::Node })
                     .map_err(refuse)?;
                 self.permissions.read(path).and_then(|node| quota(&node)).map_err(refuse)
             }
@@ -144,7 +159,7 @@ impl StateReader<'_> {
         Ok(Reply::Directory(page(found, state.revision())))
     }
 
-    fn locks<'b>(&self, found: impl Iterator<Item = &'b Lock>, limit: usize) -> Reply {
+    fn locks<'b>(&self, found: impl Iterator<Item = &'b Lock>, limit: usize) -> v1::LockPage {
         let mut found = found.peekable();
         let mut budget = PageBudget(MAX_PAGE_BYTES);
         let locks = std::iter::from_fn(|| {
@@ -153,7 +168,17 @@ impl StateReader<'_> {
             Some(info)
         });
         let locks = locks.take(limit).collect();
-        Reply::Locks(v1::LockPage { locks, more: found.peek().is_some() })
+        v1::LockPage { locks, more: found.peek().is_some(), withheld: Vec::new() }
+    }
+
+    fn withheld_below(&self, top: &Path) -> Vec<v1::WithheldLocks> {
+        let asked = Scope::Tree(top.clone());
+        let is_shown = |Notice { embargo, .. }: &&Notice| {
+            let is_within = top.is_root() || asked.contains(&embargo.scope);
+            embargo.scope.contains(&asked)
+                || (is_within && may_know(self.state, &self.caller.principal, &embargo.scope))
+        };
+        notices(self.state).iter().filter(is_shown).take(MAX_PARTIES).map(withheld_locks).collect()
     }
 
     fn lock(&self, lock: &Lock) -> v1::LockInfo {
@@ -161,6 +186,8 @@ impl StateReader<'_> {
         let waiter = |waiter: &bramah_machine::Waiter| {
             self.party(waiter.session, waiter.handle, waiter.since_ms, waiter.shared)
         };
+        let notice = notice_at(self.state, &lock.path);
+        let withheld_ms = notice.as_ref().and_then(Notice::left_ms).unwrap_or(0);
         v1::LockInfo {
             path: lock.path.as_str().to_owned(),
             shared: lock.shared,
@@ -169,7 +196,9 @@ impl StateReader<'_> {
             waiters: lock.waiters().take(MAX_PARTIES).map(waiter).collect(),
             holder_count: lock.holders().count() as u64,
             waiter_count: lock.waiters().count() as u64,
-            delay_left_ms: lock.free_at_ms.saturating_sub(self.state.time_ms()),
+            delay_left_ms: lock.free_at_ms.saturating_sub(self.state.time_ms()).max(withheld_ms),
+            withheld: notice.map(|it| it.to_string()).unwrap_or_default(),
+            has_moved: has_moved(self.state, &lock.path),
         }
     }
 
@@ -217,8 +246,8 @@ impl StateReader<'_> {
     }
 }
 
-fn refuse(refusal: Refusal) -> v1::Failure {
-    refused(&refusal)
+fn refuse(refusal: impl Into<Failure>) -> v1::Failure {
+    refused_for(refusal.into())
 }
 
 fn quota(directory: &Readable<'_>) -> Result<Reply, Refusal> {

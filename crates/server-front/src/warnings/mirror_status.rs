@@ -1,20 +1,17 @@
-//! How the mirrors of this cell are doing. Every replica can tell, because the leader records it in the state.
+//! How the mirrors of this cell are doing, and which locks are withheld. Every replica can tell, because the leader records it in the state.
 
 use std::collections::BTreeSet;
 
 use bramah_machine::State;
-use bramah_machine::internal::FENCED;
+use bramah_machine::internal::{FENCED, Follower, followers, notices};
 use bramah_machine::mirror::Mirror;
 use bramah_wire::mirrors::mirror_status::State as MirrorState;
 
 /// The topic of warnings about mirrors.
 pub const TOPIC: &str = "mirror";
 
-pub const ROLLED_BACK: &str = "another cell has seen changes that this cell has lost, so its disks were rolled back: \
-    it grants no locks for two minutes after its start, until all former holders have given up";
-
-const LONG_LEASES: &str = "etcd's locks wait until the longest lease that one has had is over, because they may have holders from before \
-    a restore, a rollback or a promotion: if all of those have stopped, run `bramah cell resume --forget-leases`";
+/// The topic of warnings about withheld locks.
+pub const LOCKS: &str = "locks";
 
 /// A mirror that works is confirmed every second.
 const MAX_AGE_MS: u64 = 30_000;
@@ -59,18 +56,21 @@ pub fn warnings(state: &State) -> BTreeSet<String> {
             "the cell {cell} has taken over data that is still writable here: keep clients away, and run `bramah cell resume`"
         )
     });
-    let awaited = state.awaited_holders().into_iter().filter(|_| !state.is_fenced()).map(|cell| {
-        format!("all replicas have restarted, and the locks in data that the cell {cell} mirrors or mounts wait to hear from it: if it is gone, run `bramah cell resume --force`")
+    let unheard = followers(state).filter(|it| it.is_listed && it.is_unheard).map(|Follower { cell, .. }| {
+        format!(
+            "the cell {cell} mirrors this one, and has been silent since all replicas restarted: make sure that it has not taken \
+             over; if it is gone, run `bramah cell remove {cell}`"
+        )
     });
-    state
-        .mirrors()
-        .filter(|mirror| !mirror.trouble.is_empty())
-        .map(warning)
-        .chain(fence)
-        .chain(rivals)
-        .chain(awaited)
-        .chain(state.rollback_delay().map(|_| ROLLED_BACK.to_owned()))
-        .chain(state.awaits_long_leases().then(|| LONG_LEASES.to_owned()))
+    let troubled = state.mirrors().filter(|mirror| !mirror.trouble.is_empty());
+    troubled.map(warning).chain(fence).chain(rivals).chain(unheard).collect()
+}
+
+/// One for each embargo, unless they read alike (guarantee L-10).
+pub fn about_locks(state: &State) -> BTreeSet<String> {
+    notices(state)
+        .iter()
+        .map(|notice| format!("some locks are {notice}: `bramah lock ls` shows which"))
         .collect()
 }
 

@@ -37,7 +37,7 @@ const DELETED_FOLDER: &str = "deleted_folder";
 const AUDIT_LOG: &str = "audit_log";
 
 /// What warnings can be about. These names are in the status and the metrics.
-pub(crate) const TOPICS: [&str; 14] = [
+pub(crate) const TOPICS: [&str; 15] = [
     PLAIN_TEXT,
     ANONYMOUS,
     CERTIFICATE,
@@ -51,6 +51,7 @@ pub(crate) const TOPICS: [&str; 14] = [
     REPAIR,
     DELETED_FOLDER,
     mirror_status::TOPIC,
+    mirror_status::LOCKS,
     move_status::TOPIC,
 ];
 
@@ -101,6 +102,7 @@ impl Warnings {
         all.extend(about(backups::TOPIC, self.backups.warnings(cell)));
         if cell.leadership().borrow().here {
             all.extend(about(mirror_status::TOPIC, cell.read(mirror_status::warnings)));
+            all.extend(about(mirror_status::LOCKS, cell.read(mirror_status::about_locks)));
             let problem = cell.read(move_status::of).map(|it| it.problem).filter(|it| !it.is_empty());
             all.extend(about(move_status::TOPIC, problem));
         }

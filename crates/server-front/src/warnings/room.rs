@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bramah_cell::internal::MemoryUse;
 use bramah_cell::{Cell, Memory};
-use bramah_machine::internal::is_capacity_of_disk;
+use bramah_machine::internal::SetCapacity;
 use bramah_machine::{Path, State};
 use bramah_wire::v1::Warning;
 use parking_lot::Mutex;
@@ -100,7 +100,7 @@ fn about_memory(state: &State, memory: Memory, limit: u64, resident: u64) -> Opt
         let [resident, limit] = [resident, limit].map(mebibytes);
         return Some(format!("the process uses {resident} of its memory limit of {limit}: {ADVICE}"));
     }
-    if is_nearly_full(data, memory.capacity) && is_capacity_of_disk(memory.capacity) {
+    if is_nearly_full(data, memory.capacity) && memory.is_limited_by_disk {
         let [data, capacity] = [data, memory.capacity].map(mebibytes);
         return Some(format!(
             "the data takes {data} of the {capacity} for which this replica's disk has room: delete data, or enlarge the disk"
@@ -119,7 +119,7 @@ fn about_memory(state: &State, memory: Memory, limit: u64, resident: u64) -> Opt
 fn about_capacity(state: &State) -> Option<String> {
     let data = data_bytes(state);
     state.capacity().filter(|capacity| is_nearly_full(data, *capacity)).map(|capacity| {
-        let resource = if is_capacity_of_disk(capacity) { "disk space" } else { "memory" };
+        let resource = if SetCapacity::of(state).is_of_disk { "disk space" } else { "memory" };
         let [data, capacity] = [data, capacity].map(mebibytes);
         format!(
             "the data takes {data}, and another voter limits it to {capacity}: delete data, give that voter more {resource}, \

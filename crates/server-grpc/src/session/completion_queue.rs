@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use bramah_cell::Done;
+use bramah_cell::internal::Respond;
 use bramah_server_front::admission::Congestion;
 use bramah_server_front::metrics::Arrival;
 use tokio::sync::mpsc;
@@ -33,7 +33,7 @@ impl CompletionQueue {
     }
 
     /// Accepts the outcomes of these calls.
-    pub(super) fn callback(&self, stream: Outbox, calls: Vec<Call>, arrival: Arrival) -> Done {
+    pub(super) fn callback(&self, stream: Outbox, calls: Vec<Call>, arrival: Arrival) -> Respond {
         let completions = self.clone();
         Box::new(move |outcomes| {
             // What the answers wait for the client is not counted.
@@ -152,7 +152,7 @@ mod tests {
         let (out, mut told) = Outbox::new();
         tokio::time::pause();
         for (latency_ms, pauses) in [(1, false), (50, true)] {
-            let outcomes = Ok(bramah_cell::Outcomes { list: Vec::new(), tried_before: false });
+            let outcomes = Ok(bramah_cell::internal::Responses { list: Vec::new(), tried_before: false });
             let (arrival, took) = (front.observer.arrival(), Duration::from_millis(latency_ms));
             completions.after_all(out.clone(), Outgoing::Outcomes(Vec::new(), arrival, took, outcomes));
             told.recv().await;

@@ -436,8 +436,8 @@ impl Client {
                     let span = observer.begin_read(&self.sender, &traceparent);
                     reads.push(PendingRead { call, deadline, read, _span: span });
                 }
-                Ok(Work::Write(command, mounted)) => {
-                    conditions.mounted = mounted;
+                Ok(Work::Write(command, extras)) => {
+                    (conditions.mounted, conditions.acquire) = (extras.mounted, extras.acquire);
                     let identity =
                         bramah_machine::Identity::Session { session: self.session, number, confirmed };
                     let request = Request { identity, command };
@@ -491,7 +491,12 @@ impl Client {
         }
         let done = self.context.completions.callback(self.out.clone(), submission.calls, arrival.clone());
         let done = self.front.observer.report(observed, done);
-        self.front.cell.submit(submission.requests, translate::deadline(deadline_ms), done);
+        bramah_cell::internal::submit(
+            &self.front.cell,
+            submission.requests,
+            translate::deadline(deadline_ms),
+            done,
+        );
     }
 
     /// All reads of a message share a barrier, and all waiting barriers share a read index.

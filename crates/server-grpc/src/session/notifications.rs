@@ -163,10 +163,10 @@ impl Notifier {
     fn begin(&self, watch: &v1::Watch) -> Result<v1::WatchState, v1::Failure> {
         let (interest, extent) = translate::interest(watch, self.client.front.cell.name())?;
         let permitted = |state: &State| {
-            state.check_owned(&interest.path, extent)?;
-            state.permissions(&self.client.identity.principal).read(&interest.path).map(drop)
+            bramah_machine::internal::check_owned(state, &interest.path, extent)?;
+            Ok(state.permissions(&self.client.identity.principal).read(&interest.path).map(drop)?)
         };
-        self.client.front.cell.read(permitted).map_err(|refusal| translate::refused(&refusal))?;
+        self.client.front.cell.read(permitted).map_err(translate::refused_for)?;
         // A watch that is ahead has waited for a barrier.
         let Client { front, session, .. } = &*self.client;
         let is_doubtful =

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use bramah_cell::{Delivery, Outcomes, ProposeError};
+use bramah_cell::internal::Responses;
+use bramah_cell::{Delivery, ProposeError};
 use bramah_machine::State;
 use bramah_server_front::admission::{Charge, NoMemory};
 use bramah_server_front::calls::Front;
@@ -34,7 +35,7 @@ const REPLY_ITEMS: usize = 4_096;
 /// previous ones.
 pub(super) enum Outgoing {
     /// The calls arrived together, and their outcomes were known after this time.
-    Outcomes(Vec<Call>, Arrival, Duration, Result<Outcomes, ProposeError>),
+    Outcomes(Vec<Call>, Arrival, Duration, Result<Responses, ProposeError>),
     /// The answers are read when the reply has room for them.
     Reads(Vec<(Call, Read)>, Arc<Reader>),
     Answers(Vec<v1::Answer>),

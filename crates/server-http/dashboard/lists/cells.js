@@ -1,6 +1,6 @@
 // The other cells that this one knows, the directories that it shares with them, and its copies of their data.
 
-/** @import { Answers, Mirror } from "../types.js" */
+/** @import { Answers, Follower, Mirror } from "../types.js" */
 import { html } from "../vendor/preact.js";
 import { read } from "../lib/api.js";
 import { count, duration, number } from "../lib/format.js";
@@ -41,6 +41,12 @@ const mirrorTable = (mirrors) => table(mirrors, ({ target }) => name(target), [
   ["Age", ({ age_ms }) => duration(age_ms), "right"],
 ]);
 
+/** @param {Follower[]} followers */
+const followerTable = (followers) => table(followers, ({ cell }) => cell, [
+  ["Cell", ({ cell, listed }) => html`<b>${cell}</b>${!listed && " (not listed here)"}`],
+  ["Data", ({ mirrors }) => mirrors.map(name).join(", ")],
+]);
+
 /** @param {CellMap["mounts"]} mounts */
 const mountTable = (mounts) => table(mounts, ({ path }) => path, [
   ["Directory", ({ path }) => html`<a href=${link("files", path)}>${path}</a>`],
@@ -50,14 +56,15 @@ const mountTable = (mounts) => table(mounts, ({ path }) => path, [
 ]);
 
 async function load() {
-  const [map, { mirrors }] = await Promise.all([read("cells"), read("mirrors", "")]);
-  return { map: { ...map, mounts: map.mounts.filter(({ state }) => state !== "removed") }, mirrors };
+  const [map, { mirrors, followers }] = await Promise.all([read("cells"), read("mirrors", "")]);
+  return { map: { ...map, mounts: map.mounts.filter(({ state }) => state !== "removed") }, mirrors, followers };
 }
 
 export function Cells() {
-  return live(usePoll("cells", load, 2000), ({ map, mirrors }) => html`
+  return live(usePoll("cells", load, 2000), ({ map, mirrors, followers }) => html`
     ${verdict(map, mirrors)}
     ${section("Mirrors", mirrorTable(mirrors))}
+    ${section("Mirrored by", followerTable(followers))}
     ${section("Mounts", mountTable(map.mounts))}
     ${section("Known cells", table(map.cells, (cell) => cell.name, [
       ["Cell", (cell) => html`<b>${cell.name}</b>`],

@@ -1,6 +1,6 @@
 // All locks that are in use.
 
-/** @import { Lock } from "../types.js" */
+/** @import { Lock, Withheld } from "../types.js" */
 /** @import { List } from "../parts/filter.js" */
 import { html } from "../vendor/preact.js";
 import { read } from "../lib/api.js";
@@ -22,7 +22,8 @@ function summary(locks) {
 }
 
 /** @param {Lock} lock */
-function holder({ holders: [first], holder_count, delay_left_ms }) {
+function holder({ holders: [first], holder_count, delay_left_ms, withheld }) {
+  if (!first && withheld) return prose(withheld);
   if (!first) return `nobody: lock-delay, ${duration(delay_left_ms)} left`;
   return html`<b class="brass">${who(first)}</b>${holder_count > 1 && ` and ${number(holder_count - 1)} more`}`;
 }
@@ -31,6 +32,12 @@ function holder({ holders: [first], holder_count, delay_left_ms }) {
 function queue({ waiters: [first], waiter_count }) {
   if (!first) return html`<span class="soft">nobody</span>`;
   return html`${who(first)} is next${waiter_count > 1 && `, then ${number(waiter_count - 1)} more`}`;
+}
+
+/** @param {Withheld} it */
+function embargo({ scope, keys, message }) {
+  const which = keys ? `etcd's locks with the prefix ${JSON.stringify(scope)}` : `the locks in ${scope}`;
+  return html`<p class="reason">${prose(`${which} are ${message}`)}</p>`;
 }
 
 /** @type {List<Lock>} */
@@ -49,8 +56,9 @@ const LOCKS = {
 export function Locks() {
   const { after, buttons } = usePages();
   const { filter, field } = useFilter("Path, client or principal");
-  return live(usePoll(after, () => LOCKS.load(after, PAGE_ROWS)), ({ rows, more }) => html`
+  return live(usePoll(after, () => read("locks", "/", { after, limit: PAGE_ROWS })), ({ locks: rows, more, withheld }) => html`
     ${headline(more || after ? "Locks in use" : summary(rows), "Only locks on nodes that you may read are listed.")}
+    ${withheld.map(embargo)}
     ${field}
     ${filter ? html`<${Matches} key=${filter} list=${LOCKS} filter=${filter} />` : html`
       ${LOCKS.show(rows)}

@@ -10,7 +10,8 @@ const LONGEST_TITLE = 70;
 const TOPICS = {
   certificate: "a problem with certificates",
   backup: "a problem with backups",
-  mirror: "a mirror that is not being updated",
+  mirror: "a problem with a mirror or another cell",
+  locks: "locks that are withheld",
   audit_log: "a problem with the audit log",
   other_cell: "found another cell with this name",
   memory: "is running out of memory",

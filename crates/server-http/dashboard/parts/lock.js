@@ -18,7 +18,7 @@ function items(parties, total, show) {
 }
 
 /** @param {Lock} lock */
-export function lockQueue({ shared, holders, holder_count, waiters, waiter_count, delay_left_ms }) {
+export function lockQueue({ shared, holders, holder_count, waiters, waiter_count, delay_left_ms, withheld }) {
   return html`<section aria-label="Lock">
     <ul class="holders">
       ${items(holders, holder_count, (party) => html`<li key=${party.session}>
@@ -28,7 +28,8 @@ export function lockQueue({ shared, holders, holder_count, waiters, waiter_count
         </div>
         <time>for ${duration(party.for_ms)}</time>
       </li>`)}
-      ${delay_left_ms > 0 && html`<li>
+      ${withheld && html`<li>The lock is ${withheld}</li>`}
+      ${!withheld && delay_left_ms > 0 && html`<li>
         A holder lost this lock, so the lock-delay applies <time>${duration(delay_left_ms)} left</time>
       </li>`}
     </ul>

@@ -98,6 +98,35 @@ struct LockPage {
     locks: Vec<Lock>,
     /// Whether there is another page.
     more: bool,
+    /// Where the cell grants no locks for the time being.
+    withheld: Vec<Withheld>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Withheld {
+    /// A path, or a prefix of etcd's keys.
+    scope: String,
+    /// Whether it is such a prefix.
+    keys: bool,
+    /// `restore`, `promotion`, `switch`, `restart`, `fail_over` or `rollback`. More may follow.
+    cause: String,
+    /// How long it still lasts at most; null if an operator must end it.
+    left_ms: Option<u64>,
+    /// The same for people.
+    message: String,
+}
+
+impl From<v1::WithheldLocks> for Withheld {
+    fn from(v1::WithheldLocks { scope, keys, embargo, message }: v1::WithheldLocks) -> Self {
+        let (scope, embargo) = (String::from_utf8_lossy(&scope).into_owned(), embargo.unwrap_or_default());
+        Self {
+            scope,
+            keys,
+            cause: embargo.cause().as_str_name().to_lowercase(),
+            left_ms: embargo.left_ms,
+            message,
+        }
+    }
 }
 
 /// A lock with its first 100 holders and waiters.
@@ -110,8 +139,10 @@ struct Lock {
     waiters: Vec<LockParty>,
     holder_count: u64,
     waiter_count: u64,
-    /// The remaining lock-delay.
+    /// The remaining lock-delay, or how long the lock is still withheld.
     delay_left_ms: u64,
+    /// Why and until when the lock is withheld, or empty.
+    withheld: String,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -161,10 +192,8 @@ pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1:
             Place::Apart if gave_up => {
                 // A handle that stays open does no harm, and the next request uses it.
                 let _ = handles.close_if_unchanged(id).await;
-                return Err(Problem::new(
-                    Code::LockHeld,
-                    format!("the lock of {} is not free; set `wait_ms` to wait for it", handle.path),
-                ));
+                let why = format!("the lock of {} is not free; set `wait_ms` to wait for it", handle.path);
+                return Err(not_granted(call, &handle.path, why));
             }
             Place::Apart => {
                 let acquire = v1::Acquire { handle: id.0, shared: options.shared, wait: queues };
@@ -184,14 +213,11 @@ pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1:
                 continue;
             }
             Place::Waiting { .. } if options.keep_place || is_onlooker => {
-                return Err(Problem::new(
-                    Code::LockHeld,
-                    format!(
-                        "the session is still waiting for the lock of {}; repeat the request",
-                        handle.path
-                    ),
-                )
-                .uncertain());
+                let why = format!(
+                    "the session is still waiting for the lock of {}; repeat the request",
+                    handle.path
+                );
+                return Err(not_granted(call, &handle.path, why).uncertain());
             }
             Place::Waiting { .. } => {
                 gave_up = true;
@@ -199,6 +225,14 @@ pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1:
             }
         }
         handles.look().await?;
+    }
+}
+
+/// An embargo is the better explanation (guarantee L-10).
+fn not_granted(call: &Call, path: &bramah_machine::Path, otherwise: String) -> Problem {
+    match call.cell().read(|state| bramah_machine::internal::notice_at(state, path)) {
+        Some(notice) => translate::withheld(path, &notice).into(),
+        None => Problem::new(Code::LockHeld, otherwise),
     }
 }
 
@@ -296,6 +330,7 @@ async fn list(call: Call, ListOptions { after, limit }: ListOptions, (): ()) -> 
     Ok(LockPage {
         locks: page.locks.into_iter().map(|lock| listed(lock, idle_ms)).collect(),
         more: page.more,
+        withheld: page.withheld.into_iter().map(Withheld::from).collect(),
     })
 }
 
@@ -316,5 +351,6 @@ fn listed(lock: v1::LockInfo, idle_ms: u64) -> Lock {
         holder_count: lock.holder_count,
         waiter_count: lock.waiter_count,
         delay_left_ms: lock.delay_left_ms.saturating_sub(idle_ms),
+        withheld: lock.withheld,
     }
 }

@@ -30,6 +30,21 @@ struct MirrorOptions {
 #[derive(Serialize, JsonSchema)]
 struct Mirrors {
     mirrors: Vec<Mirror>,
+    /// The cells that mirror data of this one. It is empty if the request names a mirror.
+    followers: Vec<Follower>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Follower {
+    cell: String,
+    /// What it mirrored when it was last heard.
+    mirrors: Vec<Mirrored>,
+    /// Whether it is in the list of cells.
+    listed: bool,
+}
+
+fn follower(wire::Follower { cell, scopes, listed }: wire::Follower) -> Follower {
+    Follower { cell, mirrors: scopes.into_iter().map(Some).map(mirrored).collect(), listed }
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -74,13 +89,17 @@ fn mirror(status: MirrorStatus) -> Mirror {
 async fn list(call: Call, MirrorOptions { path, key, revision }: MirrorOptions, (): ()) -> Result<Mirrors> {
     let (mirrors, keys) = (&call.context.mirrors, key.is_some());
     let found = match (path, key) {
-        (None, None) if revision.is_none() => mirrors.list(&call.identity, call.deadline()).await?.mirrors,
+        (None, None) if revision.is_none() => mirrors.list(&call.identity, call.deadline()).await?,
         (Some(name), None) | (None, Some(name)) => {
             call.permit_waiting()?;
             let within = wire::Scope { name: name.into(), keys };
-            vec![mirrors.wait(&call.identity, within, revision.unwrap_or(0), call.deadline()).await?]
+            let mirror = mirrors.wait(&call.identity, within, revision.unwrap_or(0), call.deadline()).await?;
+            wire::MirrorList { mirrors: vec![mirror], ..Default::default() }
         }
         _ => return Err(Problem::new(Code::InvalidArgument, "name one mirror, with either `path` or `key`")),
     };
-    Ok(Mirrors { mirrors: found.into_iter().map(mirror).collect() })
+    Ok(Mirrors {
+        mirrors: found.mirrors.into_iter().map(mirror).collect(),
+        followers: found.followers.into_iter().map(follower).collect(),
+    })
 }

@@ -238,36 +238,28 @@ async fn a_history_that_went_on_beside_its_restore_must_be_chosen() {
     assert!(has(&target.history(Some(real.id()), Until::End).await.unwrap(), Until::End, "/new").await);
 }
 
-/// Guarantee L-9.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_restore_knows_the_leases_of_the_locks_that_the_first_has_granted() {
-    use bramah_etcd::{methods, pb};
+async fn a_backup_that_is_pruned_while_it_is_verified_is_no_problem() {
     let (folder, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (config, target) = (config_in(data.path()), BackupTarget::folder(folder.path()));
-    write_and_stop(&config, &target, "/old").await;
-    let first = target.history(None, Until::End).await.unwrap();
-    let second = ServerConfig { data: data.path().join("second"), ..config.clone() };
-    let (replica, member) = config.members[0].clone();
-    let (backup, into) = (
-        first.rebuild(Until::End).await.unwrap().backup,
-        recovery::Restored { cell: config.cell, replica, member },
-    );
-    recovery::restore_with_lock_delay(backup, into, &second.data, Some(Duration::ZERO)).await.unwrap();
-    let server = Server::start_with(second, daily(target.clone())).await.unwrap();
-    eventually("it has a backup", async || (target.histories().await.unwrap().len() == 2).then_some(()))
-        .await;
-    let etcd =
-        bramah_etcd::Client::connect(&bramah_client::transport::Tcp, &server.client_address().to_string())
-            .await
-            .unwrap();
-    etcd.call(methods::LEASE_GRANT, &pb::LeaseGrantRequest { id: 7, ttl: 300 }).await.unwrap();
-    etcd.call(methods::PUT, &pb::PutRequest { key: "lock/7".into(), lease: 7, ..Default::default() })
-        .await
-        .unwrap();
-    drop(etcd);
+    let target = BackupTarget::folder(folder.path());
+    let mut options = daily(target.clone());
+    options.backups.iter_mut().for_each(|schedule| schedule.every = Duration::from_secs(1));
+    let server = Server::start_with(config_in(data.path()), options).await.unwrap();
+    let client = connect(&[&server]).await;
+    let backups = || {
+        let paths = std::fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
+        paths.filter(|path| path.extension().is_some_and(|end| end == "backup")).collect::<Vec<_>>()
+    };
+    eventually("it has two backups", async || {
+        client.set("/f", "").await.ok()?;
+        (backups().len() >= 2).then_some(())
+    })
+    .await;
+    drop(client);
     server.stop().await;
-    let restored = first.rebuild_for_restore(Until::End).await.unwrap();
-    assert_eq!(restored.backup.state().progress().lock_ttl, 300);
+    let listed = target.history(None, Until::End).await.unwrap();
+    std::fs::remove_file(backups().into_iter().min().unwrap()).unwrap();
+    assert_eq!(listed.verify(0).await.problems, [""; 0]);
 }
 
 /// Guarantee B-8: no later write shows the gap.

@@ -364,7 +364,9 @@ async fn etcd_clients_read_and_watch_mirrored_keys() -> Result<(), Error> {
     let event = in_time(events.next()).await.expect("no error").expect("an event").events.remove(0);
     assert!(event.kv.expect("a key").value == put.value);
     let refusal = target.call(methods::PUT, &pb::PutRequest { key: "m/a".into(), ..put }).await;
-    assert!(refusal.expect_err("read-only").to_string().contains("permission denied"));
+    assert!(
+        refusal.expect_err("read-only").to_string().contains("read-only mirror; write it in the cell east")
+    );
     Ok(())
 }
 

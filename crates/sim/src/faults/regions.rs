@@ -1,4 +1,4 @@
-//! One of two regions is switched, lost, restored or rolled back. Brief faults strike while the operator deals with that.
+//! One of two regions is switched, restarted, lost, restored or rolled back. Brief faults strike while the operator deals with that.
 
 use super::{Fault, clock_jump, crash, partition, reset_connections};
 use crate::storm::{Incident, Storm};
@@ -6,6 +6,7 @@ use crate::storm::{Incident, Storm};
 pub(super) fn all() -> Vec<Box<dyn Fault>> {
     let incidents = [
         Incident::Switch,
+        Incident::RestartedSource,
         Incident::LostSource,
         Incident::RestoredSource,
         Incident::RestoredStandby,
@@ -29,6 +30,7 @@ impl Fault for Incident {
     fn name(&self) -> &'static str {
         match self {
             Incident::Switch => "planned switch",
+            Incident::RestartedSource => "restarted source",
             Incident::LostSource => "lost region",
             Incident::RestoredSource => "restored source",
             Incident::RestoredStandby => "restored standby",
@@ -43,6 +45,7 @@ impl Fault for Incident {
             Incident::Switch => {
                 "no write may be lost, and no lock may have holders in both cells (guarantee I-5)"
             }
+            Incident::RestartedSource => "a standby that is gone must not stop its source (guarantee M-4)",
             Incident::LostSource => {
                 "clients bring the numbers and the locks of the source to its mirror (guarantee I-4)"
             }

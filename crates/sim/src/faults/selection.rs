@@ -93,8 +93,9 @@ impl Plan {
             }
             Bug::PromotionKeepsNumbers | Bug::PromotionGrantsLocks => &["planned switch", "lost region"],
             Bug::RestoreResumesMirrors | Bug::RestoreUnfenced => &["restored standby"],
-            Bug::RollbackGrantsLocks => &["rolled-back standby"],
-            Bug::SwitchUnfenced | Bug::LockUnrecorded | Bug::AbandonedCellServes => &[LIVE_MOVE, "crash"],
+            Bug::RestartWaitsLong => &["restarted source"],
+            Bug::TakeOverKeepsInstances => &["planned switch", "lost region"],
+            Bug::SwitchUnfenced | Bug::AbandonedCellServes => &[LIVE_MOVE, "crash"],
             _ => return,
         };
         self.faults = faults.iter().map(|name| (*name).to_owned()).collect();

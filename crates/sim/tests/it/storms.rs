@@ -187,7 +187,7 @@ fn several_cells_keep_mirrors_and_counters_exact() {
     assert!(report["faults"]["switches"].as_u64() > Some(0), "{report}");
 }
 
-/// Guarantees I-3 to I-5, and M-5.
+/// Guarantees I-3 to I-5, L-11 and M-4.
 #[test]
 fn clients_run_through_all_incidents_of_two_regions() {
     let report = storm(1, &[&SHORT_AND_NEAR[..], &["--faults", "regions"]].concat());
@@ -262,9 +262,9 @@ fn bugs_between_cells_are_found() {
         ("switch-ends-early", "went back"),
         ("promotion-keeps-numbers", "went back"),
         ("promotion-grants-locks", "two holders"),
-        ("rollback-grants-locks", "two holders"),
+        ("restart-waits-long", "still wait for a dead mirror"),
         ("restore-resumes-mirrors", "did not stop"),
-        ("lock-unrecorded", "etcd lacks a lock"),
+        ("take-over-keeps-instances", "refuses the new holder"),
         ("abandoned-cell-serves", "both sides accept writes"),
     ] {
         let found = (5..25).any(|seed| {

@@ -284,7 +284,7 @@ fn move_there_and_back(setting: &Setting, pair: &mut Pair<'_>, name: &str, tally
     }
     for order in [switch, "switch --back"] {
         tally.step("leaders are killed on both sides", || pair.kill_leaders())?;
-        tally.step("a lock has the longest lease so far", || {
+        tally.step("a lock has a long lease", || {
             let ttl = if order == switch { 300 } else { 400 };
             control.start("long", &format!("lock long-{ttl} --ttl {ttl}"))?.prints("long-")
         })?;

@@ -16,6 +16,7 @@ use xtask::suite::setting::Setting;
 use xtask::suite::stores::{Cluster, Store};
 use xtask::suite::tally::{Missing, Tally};
 
+use super::movable_address::MovableAddress;
 use super::pair::Pair;
 
 /// The shortest time that Patroni accepts for the lease of a primary.
@@ -125,6 +126,53 @@ pub(super) fn moved(setting: &Setting, tally: &mut Tally) -> Result<()> {
     Ok(())
 }
 
+/// Patroni uses one address, which follows each planned switch between two cells some seconds late.
+pub(super) fn between_regions(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let mut servers = Servers::install(setting)?;
+    let (names, ports) = (["north", "south"], free_addresses(4)?);
+    let clients = |cell: usize| &ports[2 * cell];
+    let start = |cell: usize| {
+        let (name, clients, peers) = (names[cell], clients(cell), &ports[2 * cell + 1]);
+        let line = format!(
+            "server --bootstrap --cell {name} --replica 1 --data {name} --members 1={peers}/{clients} --peers-listen {peers} \
+             --clients-listen {clients}"
+        );
+        let mut server = isolated(setting.store.program(), &setting.folder);
+        server.args(line.split(' '));
+        Process::start(server, &setting.folder.join(format!("{name}.log")), Output::Log)
+    };
+    let (_cells, address) = ([start(0)?, start(1)?], MovableAddress::to(clients(0))?);
+    let in_cell = |cell: usize, line: &str| {
+        within(60, || setting.bramah(&format!("--addresses {} {line}", clients(cell))))
+    };
+    servers.configure_with(&json!({ "hosts": address.own, "use_proxies": true }))?;
+    tally.step("Patroni runs on a cell that another one mirrors", || {
+        for (one, other) in [(0, 1), (1, 0)] {
+            in_cell(one, &format!("cell add {} {}", names[other], clients(other)))?;
+        }
+        in_cell(1, "mirror add --keys --from north /service/")?;
+        servers.start(0)?;
+        servers.is(0, "primary")?;
+        servers.sql(0, "create table rows (number int)")?;
+        servers.start(1)?;
+        servers.replicates(0, 1)
+    })?;
+    for (cell, rows) in [(1, 2), (0, 3)] {
+        tally.step("Patroni has a primary after a switch, without a restart", || {
+            in_cell(cell, "mirror switch --keys /service/")?;
+            // Both servers meet the mirror for longer than they retry.
+            thread::sleep(Duration::from_secs(12));
+            address.move_to(clients(cell));
+            // The keys of the former source stay for one more time to live.
+            thread::sleep(Duration::from_secs(TTL));
+            let is_primary = |server: &usize| http::get(&servers.addresses[2 * server], "/primary").is_ok();
+            let primary = within(120, || [0, 1].into_iter().find(is_primary).context("there is no primary"))?;
+            servers.replicates(primary, rows)
+        })?;
+    }
+    Ok(())
+}
+
 impl Servers {
     fn install(setting: &Setting) -> Result<Self> {
         let mut probe = isolated("unshare", &setting.folder);
@@ -144,13 +192,18 @@ impl Servers {
     }
 
     fn configure(&self, cluster: &Cluster) -> Result<()> {
-        let hosts: Vec<&str> = cluster.members.iter().map(|member| &*member.clients).collect();
+        self.configure_with(
+            &json!({ "hosts": Vec::from_iter(cluster.members.iter().map(|member| &member.clients)) }),
+        )
+    }
+
+    fn configure_with(&self, etcd: &serde_json::Value) -> Result<()> {
         for (server, addresses) in self.addresses.chunks(2).enumerate() {
             let user = |name| json!({ "username": name, "password": "test" });
             let settings = json!({
                 "scope": "shop",
                 "name": format!("server-{server}"),
-                "etcd3": { "hosts": hosts },
+                "etcd3": etcd,
                 "restapi": { "listen": addresses[0], "connect_address": addresses[0] },
                 "bootstrap": {
                     "dcs": { "ttl": TTL, "loop_wait": 2, "retry_timeout": 9, "postgresql": { "use_pg_rewind": true } },

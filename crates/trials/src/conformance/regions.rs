@@ -1,4 +1,5 @@
 //! The steps of `docs/regions.md`, with TLS, Auth and an S3 server, while etcdctl writes and keeps a record.
+//! Then Patroni goes through two switches.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -73,12 +74,14 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         }
         record.write_during(&[&west], || east.bramah("mirror add --keys --from west app/"))?;
         switch(&mut record, &west, &east)
-    })
+    })?;
+    drop((east, west));
+    super::patroni::between_regions(setting, tally)
 }
 
 fn switch(record: &mut Record, from: &Region<'_>, to: &Region<'_>) -> Result<()> {
     record.write_during(&[from, to], || to.bramah("mirror switch --keys app/"))?;
-    from.etcdctl("app")?.fails("put app/refused x", "permission denied")?;
+    from.etcdctl("app")?.fails("put app/refused x", &format!("write it in the cell {}", to.name))?;
     record.is_in(to)?;
     within(60, || record.is_in(from))
 }
@@ -142,7 +145,7 @@ impl<'a> Site<'a> {
 
     fn command(&self, line: &str) -> std::process::Command {
         let mut command = isolated(self.setting.store.program(), &self.setting.folder);
-        command.envs(S3_KEYS).env("BRAMAH_BACKUP_ENDPOINT", format!("http://{}", self.s3));
+        command.envs(S3_KEYS).env("AWS_ENDPOINT_URL", format!("http://{}", self.s3));
         command.args(line.split(' '));
         command
     }

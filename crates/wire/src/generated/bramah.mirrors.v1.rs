@@ -117,6 +117,20 @@ pub struct MirrorList {
     /// Cells that have taken over data which is still writable here.
     #[prost(string, repeated, tag = "6")]
     pub rivals: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The cells that mirror data of this one.
+    #[prost(message, repeated, tag = "7")]
+    pub followers: ::prost::alloc::vec::Vec<Follower>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Follower {
+    #[prost(string, tag = "1")]
+    pub cell: ::prost::alloc::string::String,
+    /// What it mirrored when it was last heard, as far as the caller may read that.
+    #[prost(message, repeated, tag = "2")]
+    pub scopes: ::prost::alloc::vec::Vec<Scope>,
+    /// It is in the list of cells.
+    #[prost(bool, tag = "3")]
+    pub listed: bool,
 }
 /// The last mirror of each target that has none now.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -175,6 +189,9 @@ pub struct ChangeRequest {
     /// For DECLARE.
     #[prost(message, optional, tag = "8")]
     pub declaration: ::core::option::Option<Declaration>,
+    /// For COMPARE: a page of differences, in place of the first 100.
+    #[prost(message, optional, tag = "9")]
+    pub page: ::core::option::Option<DifferencePage>,
 }
 /// Nested message and enum types in `ChangeRequest`.
 pub mod change_request {
@@ -216,8 +233,10 @@ pub mod change_request {
         LiftFence = 14,
         /// Another cell tells what it holds of the cell that `source` names. The caller needs no right to change the members.
         Declare = 15,
-        /// Ends the waits of etcd's locks for the leases of earlier histories. It needs no target.
+        /// Shortens the embargoes on etcd's locks to two minutes. It needs no target.
         ForgetLeases = 16,
+        /// Drops the record of the follower that `source` names. It needs no target.
+        ForgetCell = 17,
     }
     impl Verb {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -243,6 +262,7 @@ pub mod change_request {
                 Self::LiftFence => "LIFT_FENCE",
                 Self::Declare => "DECLARE",
                 Self::ForgetLeases => "FORGET_LEASES",
+                Self::ForgetCell => "FORGET_CELL",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -265,10 +285,21 @@ pub mod change_request {
                 "LIFT_FENCE" => Some(Self::LiftFence),
                 "DECLARE" => Some(Self::Declare),
                 "FORGET_LEASES" => Some(Self::ForgetLeases),
+                "FORGET_CELL" => Some(Self::ForgetCell),
                 _ => None,
             }
         }
     }
+}
+/// Differences are listed in the order of their names.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DifferencePage {
+    /// The last name of the previous page.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub after: ::core::option::Option<::prost::bytes::Bytes>,
+    /// Absent: all sides.
+    #[prost(enumeration = "Side", optional, tag = "2")]
+    pub side: ::core::option::Option<i32>,
 }
 /// All that a cell holds of another one.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -280,7 +311,7 @@ pub struct Declaration {
     pub history: u64,
     #[prost(message, repeated, tag = "3")]
     pub holdings: ::prost::alloc::vec::Vec<Holding>,
-    /// From the reply to its last declaration. The other cell learns from it whether it was rolled back.
+    /// Not used any more.
     #[prost(message, optional, tag = "4")]
     pub seen: ::core::option::Option<Progress>,
 }
@@ -404,9 +435,12 @@ pub struct ChangeReply {
     /// For the same: why the mirror could not follow its source, or empty.
     #[prost(string, tag = "14")]
     pub cycle: ::prost::alloc::string::String,
-    /// For DECLARE.
+    /// Not used any more.
     #[prost(message, optional, tag = "15")]
     pub progress: ::core::option::Option<Progress>,
+    /// With `page`: whether another page follows. Absent: the replica knows no pages.
+    #[prost(bool, optional, tag = "16")]
+    pub more: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SourceSummary {

@@ -220,6 +220,9 @@ pub struct HandleState {
     /// This is the state after all calls of the session up to this number, so it is older than the answer to a later call.
     #[prost(uint64, tag = "5")]
     pub after_call: u64,
+    /// With `WAITING`: the lock is withheld.
+    #[prost(message, optional, tag = "6")]
+    pub embargo: ::core::option::Option<Embargo>,
 }
 /// Nested message and enum types in `HandleState`.
 pub mod handle_state {
@@ -270,6 +273,73 @@ pub mod handle_state {
                 "HOLDING" => Some(Self::Holding),
                 "CLOSED" => Some(Self::Closed),
                 "LOST" => Some(Self::Lost),
+                _ => None,
+            }
+        }
+    }
+}
+/// Why the cell grants a lock to nobody, although it may be free.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Embargo {
+    #[prost(enumeration = "embargo::Cause", tag = "1")]
+    pub cause: i32,
+    /// How long it still lasts at most. Absent: until an operator ends it.
+    #[prost(uint64, optional, tag = "2")]
+    pub left_ms: ::core::option::Option<u64>,
+}
+/// Nested message and enum types in `Embargo`.
+pub mod embargo {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Cause {
+        Unspecified = 0,
+        Restore = 1,
+        /// A mirror was promoted.
+        Promotion = 2,
+        /// The data was switched to this cell.
+        Switch = 3,
+        /// All replicas have restarted, and a cell with a mirror has not been heard since.
+        Restart = 4,
+        /// Another cell has taken the data over.
+        FailOver = 5,
+        Rollback = 6,
+    }
+    impl Cause {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "CAUSE_UNSPECIFIED",
+                Self::Restore => "RESTORE",
+                Self::Promotion => "PROMOTION",
+                Self::Switch => "SWITCH",
+                Self::Restart => "RESTART",
+                Self::FailOver => "FAIL_OVER",
+                Self::Rollback => "ROLLBACK",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
+                "RESTORE" => Some(Self::Restore),
+                "PROMOTION" => Some(Self::Promotion),
+                "SWITCH" => Some(Self::Switch),
+                "RESTART" => Some(Self::Restart),
+                "FAIL_OVER" => Some(Self::FailOver),
+                "ROLLBACK" => Some(Self::Rollback),
                 _ => None,
             }
         }
@@ -1002,6 +1072,9 @@ pub struct NodeOpened {
     /// The generation of the lock if `try_acquire` has got it; otherwise 0.
     #[prost(uint64, tag = "4")]
     pub lock_generation: u64,
+    /// The node has come from another cell under the same path, so its sequencers name no cell.
+    #[prost(bool, tag = "5")]
+    pub has_moved: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LockState {
@@ -1033,6 +1106,22 @@ pub struct LockPage {
     pub locks: ::prost::alloc::vec::Vec<LockInfo>,
     #[prost(bool, tag = "2")]
     pub more: bool,
+    /// The embargoes that overlap `below`, at most 100. For the root, those on etcd's keys are included.
+    #[prost(message, repeated, tag = "3")]
+    pub withheld: ::prost::alloc::vec::Vec<WithheldLocks>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WithheldLocks {
+    /// A path, or a prefix of etcd's keys.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub scope: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub keys: bool,
+    #[prost(message, optional, tag = "3")]
+    pub embargo: ::core::option::Option<Embargo>,
+    /// Why and until when, for people. It begins with "withheld".
+    #[prost(string, tag = "4")]
+    pub message: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LockInfo {
@@ -1051,9 +1140,15 @@ pub struct LockInfo {
     pub holder_count: u64,
     #[prost(uint64, tag = "7")]
     pub waiter_count: u64,
-    /// The remaining lock-delay.
+    /// The remaining lock-delay, or the rest of an embargo.
     #[prost(uint64, tag = "8")]
     pub delay_left_ms: u64,
+    /// As `WithheldLocks.message`, or empty.
+    #[prost(string, tag = "9")]
+    pub withheld: ::prost::alloc::string::String,
+    /// As in `NodeOpened`.
+    #[prost(bool, tag = "10")]
+    pub has_moved: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LockParty {
@@ -1209,7 +1304,7 @@ pub struct Failure {
     /// With `VALUE_MISMATCH` and `OUT_OF_RANGE`: the present value of the counter.
     #[prost(sint64, optional, tag = "5")]
     pub current_value: ::core::option::Option<i64>,
-    /// With `OVERLOADED` and `UNAVAILABLE`: try again after this long; 0: unknown.
+    /// With `OVERLOADED`, `UNAVAILABLE` and `LOCK_WITHHELD`: try again after this long; 0: unknown.
     #[prost(uint32, tag = "6")]
     pub retry_after_ms: u32,
     /// In a transaction: the index of the refused operation, from 0.
@@ -1371,6 +1466,10 @@ pub mod failure {
         /// With `SESSION_EXPIRED`: an operator has ended the session. Its locks pass on once the client confirms this with
         /// `OpenSession.give_up`, or its lease has run out.
         SessionRevoked = 4,
+        /// With `LOCK_HELD`, or with `INVALID_ARGUMENT` after a fail-over: see `Embargo`.
+        LockWithheld = 5,
+        /// With `INVALID_ARGUMENT`: the subtree has more nodes than one step can delete.
+        TreeTooLarge = 6,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1384,6 +1483,8 @@ pub mod failure {
                 Self::TokenRevoked => "TOKEN_REVOKED",
                 Self::MirrorOvertaken => "MIRROR_OVERTAKEN",
                 Self::SessionRevoked => "SESSION_REVOKED",
+                Self::LockWithheld => "LOCK_WITHHELD",
+                Self::TreeTooLarge => "TREE_TOO_LARGE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1394,6 +1495,8 @@ pub mod failure {
                 "TOKEN_REVOKED" => Some(Self::TokenRevoked),
                 "MIRROR_OVERTAKEN" => Some(Self::MirrorOvertaken),
                 "SESSION_REVOKED" => Some(Self::SessionRevoked),
+                "LOCK_WITHHELD" => Some(Self::LockWithheld),
+                "TREE_TOO_LARGE" => Some(Self::TreeTooLarge),
                 _ => None,
             }
         }
@@ -2564,6 +2667,12 @@ pub struct IntroduceReply {
     /// For probes: it has been throttling writes for seconds, because it is near its memory limit.
     #[prost(bool, tag = "29")]
     pub is_throttled: bool,
+    /// For probes: it knows that some replica has been running at every moment since the last entry.
+    #[prost(bool, tag = "30")]
+    pub cell_has_run: bool,
+    /// With `capacity_bytes`: its disk sets that, and not its memory. Missing: the lowest bit of the number says so.
+    #[prost(bool, optional, tag = "31")]
+    pub is_limited_by_disk: ::core::option::Option<bool>,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {

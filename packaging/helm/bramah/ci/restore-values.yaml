@@ -8,6 +8,8 @@ restore:
   from: s3://backups/west
   until: 2026-12-22T10:00:00Z
   history: "0123456789012345"
+  lock_delay: 0s
+  endpoint: https://store.example:9000
 mirrorCredentials:
   east: east-access
 leaderPriorities: [2, 1, 0]

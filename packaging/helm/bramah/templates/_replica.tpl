@@ -77,9 +77,15 @@
   mountPath: /etc/bramah/replicas
   readOnly: true
 {{- end }}
+{{- $hasTmp := false }}
+{{- range .Values.extraVolumeMounts }}
+{{- $hasTmp = or $hasTmp (eq (clean .mountPath) "/tmp") }}
+{{- end }}
+{{- if not $hasTmp }}
 # For commands that `kubectl exec` runs.
-- name: tmp
+- name: bramah-tmp
   mountPath: /tmp
+{{- end }}
 {{- include "bramah.store.mounts" (dict "backup" .Values.backup "readOnly" false) }}
 {{- with .Values.extraVolumeMounts }}
 {{ toYaml . }}
@@ -115,7 +121,7 @@
           fieldPath: metadata.annotations['bramah-replica-{{ add1 $index }}']
       {{- end }}
 {{- end }}
-- name: tmp
+- name: bramah-tmp
   emptyDir: {}
 {{- include "bramah.store.volumes" . }}
 {{- with .Values.extraVolumes }}

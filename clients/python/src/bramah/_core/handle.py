@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import copy
+import math
 
 from .._proto import bramah_pb2 as pb
 from .._values import LockStatus, canonical
@@ -10,7 +11,10 @@ from ..errors import Closed, Error, NodeDeleted, UnknownHandle
 from . import clock
 from .calls import Call, Result
 from .inbox import Changes
+from .runtime import log
 from .session import Session
+
+_CAUSES = {number: name.lower() for name, number in pb.Embargo.Cause.items()}
 
 
 class Handle:
@@ -24,6 +28,9 @@ class Handle:
         self.cell = session.cell
         self.path = canonical(path.removeprefix(f"/ls/_mount.{session.cell}"), session.cell)
         self.number, self.instance, self.created = opened.handle, opened.instance, opened.created
+        self.has_moved = opened.has_moved
+        # Why the cell withholds the lock, and until when at most.
+        self._embargo = ("", 0.0)
         self.changes = changes
         self.lock_generation: int | None = None
         # How often reports may have been missed.
@@ -72,11 +79,21 @@ class Handle:
         if state.place == pb.HandleState.HOLDING:
             self.lock_generation = state.lock_generation
             self.changes.notify()
+        elif state.HasField("embargo"):
+            cause = _CAUSES.get(state.embargo.cause, "disaster")
+            self._embargo = (cause, clock.now() + state.embargo.left_ms / 1000)
+            log.warning("waiting for the lock %s: %s", self.path, self.withheld() or "it is withheld")
         elif state.place == pb.HandleState.LOST:
             self._lose(NodeDeleted(f"{self.path} was deleted"))
         elif state.place == pb.HandleState.CLOSED:
             why = "no longer allows this client, or it was switched to another cell"
             self._lose(UnknownHandle(f"the ACL of {self.path} {why}"))
+
+    def withheld(self) -> str:
+        """Why the cell grants the lock to nobody. It is empty once that must be over."""
+        cause, until = self._embargo
+        left = math.ceil(until - clock.now())
+        return f"it is withheld after a {cause}, for at most {left} s more" if cause and left > 0 else ""
 
     def resync(self, listed: pb.HandleState | None) -> None:
         self.resyncs += 1

@@ -126,11 +126,10 @@ class Acquisition(Resource):
             async with limit:
                 await self._wait(handle, request, resyncs)
         except TimeoutError:
-            raise LockHeld(
-                f"the lock {handle.path} was not granted within {timeout} s: see `bramah lock ls`"
-            ) from None
+            why = handle.withheld() or "see `bramah lock ls`"
+            raise LockHeld(f"the lock {handle.path} was not granted within {timeout} s: {why}") from None
         assert handle.lock_generation is not None
-        path = self._router.sequencer_path(handle.cell, handle.path)
+        path = self._router.sequencer_path(handle.cell, handle.path, handle.has_moved)
         self.sequencer = Sequencer(path, handle.instance, handle.lock_generation, self._shared)
 
     async def _ask(self, handle: Handle, request: pb.Acquire, timeout: float | None) -> int:

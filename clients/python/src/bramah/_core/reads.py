@@ -67,7 +67,7 @@ async def read_leader(router: Router, path: str, timeout: float | None = None) -
             and lock.holders
         ):
             owner = await router.session_for(path, timeout)
-            named = router.sequencer_path(owner.cell, split_cell(lock.path)[1])
+            named = router.sequencer_path(owner.cell, split_cell(lock.path)[1], lock.has_moved)
             sequencer = Sequencer(named, file.stat.instance, lock.generation)
             return Elected(lock.generation, found[2], lock.holders[0].session, sequencer=sequencer)
     return None

@@ -90,8 +90,10 @@ class Router:
 
         return await route.run(attempt)
 
-    def sequencer_path(self, cell: str, path: str) -> str:
-        is_named = self._cells.has_others or self.local.knows_other_cells
+    def sequencer_path(self, cell: str, path: str, has_moved: bool) -> str:
+        """A node that has moved here keeps its short name, to be compared with former holders."""
+        knows_others = self._cells.has_others or self.local.knows_other_cells
+        is_named = knows_others and not (has_moved and cell == self.local.cell)
         return in_cell(cell, path) if is_named else path
 
     async def session_for(self, path: str, timeout: float | None) -> Session:

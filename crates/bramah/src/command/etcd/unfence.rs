@@ -18,6 +18,9 @@ use crate::output::{Exit, Failure, Printer};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
 
+/// The same as after a restore.
+const LOCK_DELAY: Duration = Duration::from_secs(120);
+
 const SIGN_IN: &str = "if etcd has a fence, give --from-user bramah-fence, and --from-password-file with the password of the fence";
 const KILL_REPLICAS: &str = "kill all replicas, or run `bramah etcd switch --back` if the cell works; give --force if their machines are off, or if the cell is not in charge, as after its restore";
 const FINISHED: &str =
@@ -70,10 +73,8 @@ fn lock_delay(reliance: &fence::Reliance, args: &UnfenceArgs) -> Result<Duration
     match (args.lock_delay, reliance.lock_ttl) {
         (Some(chosen), _) => Ok(chosen),
         (None, fence::Reliance::UNBOUNDED) => Err(Failure::refused(FINISHED).with_next(STATE_DELAY)),
-        (None, recorded) if reliance.is_outdated => Err(Failure::refused(OUTDATED).with_next(format!(
-            "restore a backup of the cell; to use etcd's old data, give --lock-delay {recorded}s"
-        ))),
-        (None, recorded) => Ok(Duration::from_secs(recorded)),
+        (None, _) if reliance.is_outdated => Err(Failure::refused(OUTDATED).with_next(STATE_DELAY)),
+        (None, _) => Ok(LOCK_DELAY),
     }
 }
 

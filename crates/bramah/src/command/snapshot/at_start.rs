@@ -22,6 +22,12 @@ pub(in crate::command) async fn restore_at_start(
         );
         return Ok(());
     }
+    if settings.is_until_relative {
+        let until = settings.until;
+        tracing::warn!(
+            "`restore.until` counts from each start of this replica, and now means {until}; set it to an absolute time"
+        );
+    }
     let source = Source(settings.from, settings.credentials_file);
     // Wrong keys show before the wait.
     source.as_folder()?;

@@ -178,6 +178,7 @@ fn lock(lock: &LockInfo) -> [String; 2] {
             format!("held by {} and {} more", party(first), lock.holder_count - 1)
         }
         Some(first) => format!("held by {}", party(first)),
+        None if !lock.withheld.is_empty() => lock.withheld.clone(),
         None => format!("free in {} (lock-delay)", since(lock.delay_left_ms)),
     };
     let waiters: Vec<String> = lock.waiters.iter().take(3).map(party).collect();

@@ -270,27 +270,15 @@ fn a_switch_back_is_given_up_before_it_costs_a_lease() {
     assert_fails(&output, 1, &["given up", "did not renew a lease"]);
 }
 
-/// Guarantee V-7.
 #[test]
-fn a_longer_lock_is_recorded_in_the_fence_before_it_is_granted() {
+fn a_lock_needs_no_standby_whatever_its_lease() {
     let (etcd, cell) = following();
     cell.json(&["etcd", "switch", "--force"]);
-    for (id, key, ttl) in [(7, "lock/7", 200), (8, "lock/8", 300)] {
-        grant(&cell, id, ttl);
-        put(&cell, key, id).unwrap();
-    }
-    let records =
-        call_inside(&etcd, methods::ROLE_GET, pb::RoleName { role: "bramah-fence".into() }).unwrap().perm;
-    assert_eq!(Vec::from_iter(records.iter().filter_map(|it| it.key.strip_prefix(b"\xfe"))), [b"300"]);
     drop(etcd);
-    put(&cell, "other/8", 8).unwrap();
     grant(&cell, 9, 400);
-    put(&cell, "no lock", 9).unwrap();
-    let refusal = put(&cell, "lock/9", 9).unwrap_err().message;
-    assert!(refusal.contains("400 s") && refusal.contains("bramah etcd finish"), "{refusal}");
+    put(&cell, "lock/9", 9).unwrap();
     assert_fails(&cell.run(&["etcd", "finish"]), 1, &["etcd cannot be asked", "--force"]);
     cell.json(&["etcd", "finish", "--force"]);
-    put(&cell, "lock/9", 9).unwrap();
 }
 
 #[test]
@@ -323,24 +311,25 @@ fn a_rehearsal_is_discarded_and_a_lifted_fence_stops_the_cell() {
     put(&cell, "goes on", 0).unwrap();
 }
 
-/// Guarantee V-6.
+/// Guarantee M-4.
 #[test]
-fn a_cell_that_restarts_while_it_is_in_charge_waits_for_etcd_or_for_the_operator() {
+fn a_cell_that_restarts_without_its_standby_serves_and_warns() {
     let (etcd, mut cell) = following();
     cell.json(&["etcd", "switch", "--force"]);
     drop(etcd);
     put(&cell, "without a standby", 0).unwrap();
     cell.replicas.remove(0).kill();
     start_again(&mut cell);
-    assert_eq!(look_until(|| move_of(&cell), |it| it["state"] != "leading")["state"], "returning");
-    cell.json(&["etcd", "finish", "--force"]);
-    assert_eq!(put(&cell, "goes on", 0), Ok(4));
+    cell.replicas[0].wait_for_log("the cell serves without it");
+    assert_eq!(look_until(|| put(&cell, "goes on", 0), Result::is_ok), Ok(4));
     grant(&cell, 7, 10);
-    assert!(put(&cell, "lock/7", 7).unwrap_err().message.contains("lock-delay"), "etcd may have granted it");
+    put(&cell, "lock/7", 7).unwrap();
+    let warns = || stdout(&cell.run(&["status"])).contains("the standby is not being updated");
+    assert!(look_until(warns, |does| *does));
 }
 
 #[test]
-fn the_fence_of_a_killed_cell_waits_for_the_word_of_the_operator_and_for_the_longest_lock() {
+fn the_fence_of_a_killed_cell_waits_for_the_word_of_the_operator_and_for_two_minutes() {
     let (etcd, mut cell) = following();
     grant(&cell, 7, 300);
     put(&cell, "lock/7", 7).unwrap();
@@ -355,7 +344,7 @@ fn the_fence_of_a_killed_cell_waits_for_the_word_of_the_operator_and_for_the_lon
     let unfence = [&["etcd", "unfence", "--from", &address], &as_fence[..]].concat();
     assert_fails(&cell.run(&unfence), 1, &[&cell.layout.addresses(), "--cell-has-stopped"]);
     let waiting = Replica::spawn(&mut bramah(&[&unfence[..], &["--cell-has-stopped"]].concat()));
-    waiting.wait_for_log("waiting 300 s");
+    waiting.wait_for_log("waiting 120 s");
     put(&etcd, "early", 0).unwrap_err();
     drop(waiting);
     cell.json(&[&unfence[..], &["--cell-has-stopped", "--lock-delay", "0s"]].concat());
@@ -424,9 +413,9 @@ fn a_copy_of_an_etcd_that_has_lost_its_past_grants_no_lock() {
     assert!(refusal.message.contains("differs from etcd"), "{refusal}");
 }
 
-/// Guarantee L-9.
+/// Guarantees L-9 and L-10.
 #[test]
-fn a_copy_that_outlives_its_etcd_is_restored_and_waits_for_the_leases_of_its_locks() {
+fn a_copy_that_outlives_its_etcd_is_restored_and_says_why_its_locks_wait() {
     let (etcd, mut cell) = following();
     let contend = |cell: &ProcessCell, id, key, ttl| {
         grant(cell, id, ttl);
@@ -444,13 +433,11 @@ fn a_copy_that_outlives_its_etcd_is_restored_and_waits_for_the_leases_of_its_loc
         contend(&cell, 8, "other/8", 10)
             .unwrap_err()
             .message
-            .contains("s more for the lock-delay and for leases")
+            .contains("s more, because this cell was restored")
     );
-    let warns = || stdout(&cell.run(&["status"])).contains("--forget-leases");
+    let warns = || stdout(&cell.run(&["status"])).contains("some locks are withheld for");
     assert!(look_until(warns, |does| *does));
-
     cell.json(&["cell", "resume", "--forget-leases"]);
-    assert!(!look_until(warns, |does| !*does));
 }
 
 #[test]
@@ -469,17 +456,12 @@ fn the_copy_has_the_new_time_to_live_of_a_lease_that_is_granted_again() {
     assert_eq!(only_time_to_live(&cell), 600);
 }
 
-/// Guarantees L-9 and V-7.
+/// Guarantee V-7.
 #[test]
-fn a_restored_cell_learns_its_later_locks_from_the_fence_and_a_finished_move_records_none() {
+fn the_fence_of_a_finished_move_is_lifted_only_with_a_lock_delay() {
     let (etcd, mut cell) = following();
     cell.json(&["etcd", "switch", "--force"]);
-    save_backup(&cell);
-    grant(&cell, 7, 3_600);
-    put(&cell, "lock/7", 7).unwrap();
-    continue_from_backup(&mut cell);
-    assert!(look_until(|| stdout(&cell.run(&["status"])).contains("--forget-leases"), |does| *does));
-
+    cell.json(&["etcd", "finish"]);
     cell.replicas.remove(0).kill();
     let run = |flags| unfence(&etcd, &cell, flags).output().unwrap();
     assert_fails(&run(&["--cell-has-stopped"]), 1, &["the move was finished", "--lock-delay"]);

@@ -167,23 +167,18 @@ fn enter_all(state: &mut State, phases: &[Phase]) {
     phases.iter().for_each(|phase| assert!(enter(state, *phase)));
 }
 
-/// Guarantee V-7.
 #[test]
-fn a_lock_needs_a_fence_that_has_recorded_its_time_to_live() {
+fn only_version_6_refuses_a_lock_whose_time_to_live_the_move_has_not_noted() {
     use Phase::*;
     let mut state = following();
     enter_all(&mut state, &[Preparing, Switching, Leading]);
     call(&mut state, Operation::Grant { id: 5, ttl: 300 }).unwrap();
+    call(&mut state.clone(), put("lock/5", 5)).unwrap();
+    state.version = 6;
     assert!(take(&mut state, MoveStep::SetLockTtl(299)));
     assert_eq!(call(&mut state, put("lock/5", 5)), Err(Error::Importing));
-    call(&mut state, put("no lock", 5)).unwrap();
-    assert!([300, 200].into_iter().all(|ttl| take(&mut state, MoveStep::SetLockTtl(ttl))));
+    assert!(take(&mut state, MoveStep::SetLockTtl(300)));
     call(&mut reloaded(&state), put("lock/5", 5)).unwrap();
-
-    enter_all(&mut state, &[Draining, Opening, Following, Preparing, Switching, Leading, Alone]);
-    assert_eq!(call(&mut state, put("lock/5", 5)), Err(Error::Importing), "a new fence has no record");
-    assert!(take(&mut state, MoveStep::End));
-    call(&mut state, put("lock/5", 5)).unwrap();
 }
 
 /// Guarantee V-6.
@@ -214,11 +209,23 @@ fn the_addresses_of_etcd_follow_its_members() {
 }
 
 #[test]
-fn a_discarded_copy_is_no_rollback() {
-    let mut state = following();
-    let (early, revisions) = (state.clone(), vec![vec![Change::Put("k".into(), "v".into(), 0)]]);
-    assert!(take(&mut state, MoveStep::Copy { after: 1, revisions }));
-    let seen = state.progress();
-    assert!(enter(&mut state, Phase::Discarded));
-    assert!(early.has_lost(seen) && !state.has_lost(seen));
+fn a_restart_remembers_whether_the_standby_had_ended_and_ends_no_lease() {
+    use Phase::*;
+    for (version, was_alone) in [(6, false), (6, true), (7, false), (7, true)] {
+        let mut state = following();
+        state.version = version;
+        enter_all(&mut state, &[Preparing, Switching, Leading]);
+        call(&mut state, Operation::Grant { id: 5, ttl: 5 }).unwrap();
+        assert!(
+            !was_alone
+                || take(&mut state, MoveStep::Enter { phase: Alone, revision: None, why: "lost".into() })
+        );
+        state.begin_timeline(crate::timeline::BeginTimeline { id: 3, after_restart: true });
+        state = reloaded(&state);
+        assert_eq!(state.etcd_link().unwrap().was_alone, was_alone);
+        state.time_ms += 9_000;
+        enter_all(&mut state, &[if was_alone { Alone } else { Leading }]);
+        call(&mut state, Operation::Upkeep { ends_leases: true, compacts_to: None }).unwrap();
+        assert!(call(&mut state, Operation::Renew(5)).is_ok() || version == 6);
+    }
 }

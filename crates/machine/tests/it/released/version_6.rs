@@ -3,8 +3,8 @@
 
 use bramah_machine::internal::moving::{Change, Move, MoveStep, Phase};
 use bramah_machine::internal::{
-    BeginTimeline, Lapse, LiftFence, RecordLapses, RevokeSession, SetSpare, Standby, Tagged,
-    capacity_of_disk, capacity_of_memory, encode_tagged, is_revoked, lapse_of, standbys,
+    BeginTimeline, Lapse, LiftFence, RecordLapses, RevokeSession, SetCapacity, SetSpare, Standby, Tagged,
+    encode_tagged, is_revoked, lapse_of, standbys,
 };
 use bramah_machine::keyspace::{ImportStep, KeyRange, Operation};
 use bramah_machine::mirror::{
@@ -210,8 +210,9 @@ impl History {
     fn reserves(&mut self) {
         // The reserve is a share of the capacity.
         self.send(write("/filler", vec![0; 40_000])).unwrap();
-        for (capacity, limit) in [(capacity_of_memory as fn(_) -> _, "memory"), (capacity_of_disk, "disk")] {
-            self.set_capacity(Some(capacity(self.state.memory_bytes()))).unwrap();
+        for (is_of_disk, limit) in [(false, "memory"), (true, "disk")] {
+            self.set_capacity(SetCapacity { bytes: Some(self.state.memory_bytes()), is_of_disk }.encode())
+                .unwrap();
             refused(self.send(write("/large", vec![1; 100])), limit);
             assert!(self.can_lock(&format!("/reserve for {limit}")));
         }
@@ -273,7 +274,11 @@ impl History {
             seen,
         };
         let command = self.state.answer_declaration("east", &Principal::anonymous(), &declaration);
-        self.send(command.unwrap().expect("it is news")).unwrap();
+        let mut encoded = postcard::to_stdvec(&command.unwrap().expect("it is news")).unwrap();
+        // The release also sent what the other cell had seen of a lost past, in the last two fields.
+        encoded.truncate(encoded.len() - 2);
+        encoded.extend(postcard::to_stdvec(&(seen.is_some(), seen.map(|seen| seen.lock_ttl))).unwrap());
+        self.send(postcard::from_bytes::<MirrorCommand>(&encoded).unwrap()).unwrap();
     }
 
     /// After a restart, another cell shows that this one has lost a switch and a mount.

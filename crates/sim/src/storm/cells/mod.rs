@@ -47,6 +47,9 @@ const NORTH: &str = "north";
 /// How long a mirror may take to catch up once both cells have leaders.
 const CATCH_UP_MS: u64 = 20_000;
 
+/// Guarantee M-4, and the time that a distant cell needs to commit the end of the wait and to apply it.
+const RESTART_LIMIT_MS: u64 = 10_000 + 1_000;
+
 impl Storm {
     /// Runs a storm with several cells from its beginning to its checks.
     pub(crate) fn run_cells(plan: Plan, faults: &[Box<dyn Fault>]) -> Report {
@@ -144,6 +147,18 @@ impl Storm {
             }
             self.run_for(50);
         }
+    }
+
+    /// Demands that a cell which has just noted a restart of all its replicas ends its wait in time (guarantee M-4).
+    fn demand_after_restart(
+        &mut self,
+        cell: &str,
+        failure: &str,
+        has_ended: fn(&bramah_machine::State) -> bool,
+    ) {
+        self.demand(RESTART_LIMIT_MS, failure, |storm| {
+            storm.newest_of(cell).is_some_and(|it| it.read(has_ended))
+        });
     }
 
     fn wait_for_clients(&mut self, flags: &[Arc<AtomicBool>], failure: &str) {

@@ -20,14 +20,12 @@ pub(in crate::storm) struct Connection {
     /// Counts through the addresses.
     place: usize,
     client: Option<Client>,
-    /// Whether its keys may be read-only.
-    pub(in crate::storm) may_meet_mirror: bool,
 }
 
 impl Connection {
     /// Connects when it is first used, to the address at this place.
     pub(in crate::storm) fn new(application: &Application, place: usize) -> Self {
-        Self { application: application.clone(), place, client: None, may_meet_mirror: false }
+        Self { application: application.clone(), place, client: None }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -69,7 +67,6 @@ impl Connection {
         match status.code {
             Code::Unavailable => self.move_on(),
             Code::OutOfRange | Code::NotFound | Code::ResourceExhausted | Code::FailedPrecondition => {}
-            Code::PermissionDenied if self.may_meet_mirror => {}
             _ => {
                 self.application.watch.report(format!("{} told a client of etcd: {status:?}", self.address()))
             }

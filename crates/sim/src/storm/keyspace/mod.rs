@@ -4,11 +4,9 @@ mod messages;
 mod connection;
 mod worker;
 mod lease_holder;
-mod long_locker;
 mod watcher;
 
 pub(super) use connection::Connection;
 pub(super) use lease_holder::{SHORTEST_TTL, hold_leases};
-pub(super) use long_locker::{take_longer_locks, through_fence};
 pub(super) use watcher::{Watches, watch};
 pub(super) use worker::{ALL_KEYS, work};

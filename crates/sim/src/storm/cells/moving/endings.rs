@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bramah_etcd::methods::PUT;
-use bramah_etcd::moving::{Order, Phase, abandon, fence};
+use bramah_etcd::moving::{Order, Phase, Upstream, abandon, fence};
 use bramah_etcd::pb;
 use bramah_machine::planted::{self, Bug};
 use rand::RngExt;
@@ -16,12 +16,15 @@ use tokio::time::{sleep, timeout};
 
 use super::{CELL, ETCD, ORDER_LIMIT, send};
 use crate::storm::disk::HostDisk;
-use crate::storm::keyspace::{Connection, through_fence};
+use crate::storm::keyspace::Connection;
 use crate::storm::{CONVERGENCE_LIMIT_MS, Storm};
 
 const SWITCH: Order = Order::Switch { force: true, no_root_certificate: false, bcrypt_cost: None };
 const SWITCH_BACK: Order = Order::SwitchBack { bcrypt_cost: None };
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// That of every simulated replica.
+const FENCE_PASSWORD: &str = "simulated";
 
 /// For how long a side that must refuse writes is tried.
 const TRIAL_MS: u64 = 2_000;
@@ -31,7 +34,7 @@ impl Storm {
     pub(super) fn end_move(&mut self, early_disks: Vec<HostDisk>) {
         let is_settled = |it: Phase| it.is_writable() || it == Phase::Following;
         self.expect_phase("the last switch did not end", is_settled);
-        let ending = if planted::is(Bug::AbandonedCellServes) { 0 } else { self.random.random_range(0..4) };
+        let ending = if planted::is(Bug::AbandonedCellServes) { 0 } else { self.random.random_range(0..5) };
         if ending < 2 {
             return self.lose_moving_cell();
         }
@@ -43,6 +46,9 @@ impl Storm {
         if ending == 2 {
             self.roll_back_etcd(early_disks);
         }
+        if ending == 4 {
+            self.restart_without_etcd();
+        }
         let at_etcd = self.keep_putting(ETCD);
         let done = [self.give_order(Order::Finish { discard: false, force: false }), self.keep_putting(CELL)];
         self.wait_for_clients(&done, "the cell did not finish the move, or accepts no write");
@@ -51,6 +57,20 @@ impl Storm {
         if at_etcd.load(Relaxed) {
             self.watch.report("both sides accept writes at the end of the move".to_owned());
         }
+    }
+
+    /// Guarantee M-4.
+    fn restart_without_etcd(&mut self) {
+        self.indexes_of(ETCD).chain(self.indexes_of(CELL)).for_each(|replica| self.kill(replica));
+        self.indexes_of(CELL).for_each(|replica| self.start_if_down(replica));
+        self.expect_phase("the cell did not notice its restart", |phase| phase == Phase::Returning);
+        self.demand_after_restart(CELL, "the cell still waits for a dead etcd", |state| {
+            state.move_phase().is_some_and(Phase::is_writable)
+        });
+        let is_put = self.keep_putting(CELL);
+        self.wait_for_clients(&[is_put], "the cell accepts no write without its standby");
+        self.fired("restart without etcd");
+        self.heal();
     }
 
     fn roll_back_etcd(&mut self, disks: Vec<HostDisk>) {
@@ -85,7 +105,9 @@ impl Storm {
         }
         self.fired("lifted fence");
         self.start_in(ETCD, async |application| {
-            let etcd = through_fence(&application, application.addresses.clone());
+            let login = Some((fence::NAME.to_owned(), FENCE_PASSWORD.to_owned()));
+            let etcd =
+                Upstream::new(Arc::clone(&application.transport), application.addresses.clone(), vec![login]);
             while abandon(&etcd).await.is_err() {
                 sleep(RETRY_PAUSE).await;
             }

@@ -55,8 +55,6 @@ impl Storm {
         let ttl = is_rough.then_some(keyspace::SHORTEST_TTL * if storm.plan.far_apart { 4 } else { 1 });
         let mut clients = vec![storm.start_in(ETCD, straggle).1];
         clients.extend([(); 2].map(|()| storm.start_in(CELL, |it| use_keyspace(it, ttl)).1));
-        let etcd = storm.addresses_of(ETCD);
-        clients.push(storm.start_in(CELL, |it| keyspace::take_longer_locks(it, etcd)).1);
         let pause_ms = if storm.plan.far_apart { 10_000 } else { 3_000 };
         let operator = Arc::new(Operator { pause_ms, ..Operator::default() });
         clients.push(storm.start_in(CELL, |it| switch_back_and_forth(it, Arc::clone(&operator))).1);
@@ -184,7 +182,6 @@ async fn use_keyspace(application: Application, ttl: Option<Duration>) {
 async fn straggle(application: Application) {
     let (mut connection, mut random) =
         (Connection::new(&application, 0), StdRng::seed_from_u64(application.seed));
-    connection.may_meet_mirror = true;
     let mut written = 0;
     while pause(&application, &mut random).await {
         written += 1;

@@ -18,7 +18,7 @@ pub(super) const APP: &str = "/app";
 pub(super) const SHARED: &str = "/shared";
 pub(super) const COUNTER: &str = "/app/counter";
 const FILE: &str = "/app/file";
-const APP_LOCK: &str = "/app/lock";
+pub(super) const APP_LOCK: &str = "/app/lock";
 /// The second and the third are in different cells.
 pub(super) const LOCKS: [&str; 3] = [APP_LOCK, "/shared/a", "/shared/b"];
 
@@ -61,7 +61,6 @@ impl Region {
     async fn write_keys(&self, seed: u64) {
         let (mut random, mut connection) =
             (StdRng::seed_from_u64(seed), Connection::new(&self.application, 0));
-        connection.may_meet_mirror = true;
         while pause(&self.application, &mut random).await {
             let then = vec![Step::Put { key: FILE.into(), value: Some("1".into()), lease: 0 }];
             let begun = self.record.begin(Number::KeyRevision);
@@ -79,6 +78,9 @@ impl Region {
                 continue;
             }
             self.check(begun, (lock == APP_LOCK).then_some(held.sequencer().generation));
+            if let Some(anomaly) = (lock == APP_LOCK).then(|| self.record.fence(held.sequencer())).flatten() {
+                return self.application.watch.report(anomaly);
+            }
             let (tenure, mut looks) = (self.record.acquire(lock), random.random_range(0..LOOKS));
             // During a disaster, the holder keeps the lock for as long as it trusts it.
             while held.status() == LockStatus::Held && looks > 0 {

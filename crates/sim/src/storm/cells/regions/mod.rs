@@ -1,5 +1,5 @@
 //! A storm with two regions: a cell with the data, one with its mirrors, and a mount over both. Clients run in both cells while
-//! these are switched, lost, restored and rolled back (guarantees I-3 to I-5, M-2 and M-5).
+//! these are switched, restarted, lost, restored and rolled back (guarantees I-3 to I-5, L-11, M-2 and M-4).
 
 mod record;
 mod clients;
@@ -7,13 +7,14 @@ mod operator;
 
 use std::collections::BTreeMap;
 
+use bramah_machine::internal::{followers, notices};
 use bramah_machine::mirror::Mirror;
 use bramah_machine::{Kind, Path, State};
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use tokio::sync::oneshot;
 
-use self::clients::{COUNTER, LOCKS};
+use self::clients::{APP_LOCK, COUNTER, LOCKS};
 use self::operator::{LOCK_DELAY_MS, Task};
 use self::record::{Activity, Number, Record};
 use super::{CATCH_UP_MS, EAST, WEST};
@@ -25,13 +26,13 @@ use crate::storm::{CONVERGENCE_LIMIT_MS, Fault, Plan, Replica, Report, Storm, re
 const SECONDS_A_ROUND: u64 = 30;
 /// How long clients work between a backup and the disaster, or while a mirror must not change.
 const WORK_MS: u64 = 3_000;
-/// A rolled-back cell delays its locks for two minutes, by a clock that may be slow.
-const ROLLBACK_LIMIT_MS: u64 = 180_000;
 
 /// What happens to two regions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Incident {
     Switch,
+    /// All replicas of the source restart while the other cell is down.
+    RestartedSource,
     /// The mirrors are promoted, and the former source returns as their mirror.
     LostSource,
     RestoredSource,
@@ -106,6 +107,7 @@ impl Storm {
         let [source, standby] = self.regions.roles;
         match incident {
             Incident::Switch => self.switch_regions(),
+            Incident::RestartedSource => self.restart_without_standby(),
             Incident::LostSource => self.fail_over(),
             Incident::RestoredSource => {
                 let copied = self.restore_region(source, Meanwhile::Nothing);
@@ -142,25 +144,41 @@ impl Storm {
                 self.operate(source, Task::Resume);
             }
         }
-        self.regions.record.end_excuse();
+        self.end_excuse();
         self.regions.record.set_disaster(false);
-        self.outlast_rollback();
         self.fired(fault);
         format!("{source} was the source, and now {} is", self.regions.roles[0])
     }
 
-    /// Waits until the locks are granted again. Clients go on only for as long as one may trust a forgotten lock, which saves time.
-    fn outlast_rollback(&mut self) {
-        let is_over = |storm: &Storm| {
-            storm.replicas.iter().filter_map(Replica::cell).all(|it| it.read(State::rollback_delay).is_none())
-        };
-        if is_over(self) {
-            return;
+    /// A rollback may give a lock two holders, so the clients that may trust a forgotten one are replaced.
+    fn end_excuse(&mut self) {
+        if self.regions.record.is_excused() {
+            std::mem::take(&mut self.regions.hosts).into_values().for_each(|host| self.engine.kill(host));
+            self.regions.record.end_excuse();
+            [EAST, WEST].into_iter().for_each(|cell| self.start_region_clients(cell));
         }
-        self.run_for(LOCK_DELAY_MS);
-        std::mem::take(&mut self.regions.hosts).into_values().for_each(|host| self.engine.kill(host));
-        self.demand(ROLLBACK_LIMIT_MS, "a rollback still delays the locks", is_over);
-        [EAST, WEST].into_iter().for_each(|cell| self.start_region_clients(cell));
+    }
+
+    fn restart_without_standby(&mut self) {
+        let [source, standby] = self.regions.roles;
+        let holds =
+            |storm: &Storm, test: fn(&State) -> bool| storm.newest_of(source).is_some_and(|it| it.read(test));
+        self.demand(CONVERGENCE_LIMIT_MS, "the source does not know its mirror", |it| {
+            holds(it, |state| notices(state).is_empty() && followers(state).any(|it| !it.is_unheard))
+        });
+        self.indexes_of(standby).chain(self.indexes_of(source)).for_each(|replica| self.kill(replica));
+        self.indexes_of(source).for_each(|replica| self.start_if_down(replica));
+        self.demand(CONVERGENCE_LIMIT_MS, "the source did not wait for its mirror", |it| {
+            holds(it, |state| !notices(state).is_empty())
+        });
+        self.demand_after_restart(source, "locks still wait for a dead mirror", |state| {
+            notices(state).is_empty()
+        });
+        let since_ms = self.now_ms();
+        self.demand(CONVERGENCE_LIMIT_MS, "no client got the lock without the mirror", |it| {
+            it.regions.record.has_seen(Activity::Holding(APP_LOCK), since_ms)
+        });
+        self.heal();
     }
 
     fn switch_regions(&mut self) {
@@ -174,7 +192,7 @@ impl Storm {
         self.stop_region(source);
         self.run_for(1_000);
         self.regions.record.lose_all_after(self.counter_in(standby));
-        self.regions.record.end_excuse();
+        self.end_excuse();
         // A brief fault would end with a restart of all replicas.
         let brief_faults = std::mem::take(&mut self.regions.brief_faults);
         self.operate(standby, Task::Promote);
@@ -219,7 +237,6 @@ impl Storm {
             self.switch_regions();
         }
         self.expect_work("before a rollback");
-        // The other cell asks once a second how far this one has come.
         self.run_for(WORK_MS);
         self.stop_region(cell);
         self.run_for(1_000);

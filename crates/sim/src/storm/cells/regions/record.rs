@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bramah_client::{Sequencer, SequencerCheck};
 use parking_lot::Mutex;
 
 use crate::engine::now_ms;
@@ -43,7 +44,9 @@ struct Told {
     highest: BTreeMap<Number, u64>,
     /// How often acknowledged writes were lost.
     losses: u64,
-    /// A cell that was rolled back repeats its numbers. This excuses no second holder of a lock.
+    /// What a resource under the mirrored lock would remember, and the last holder that it has admitted.
+    resource: (SequencerCheck, Option<Sequencer>),
+    /// A cell that was rolled back repeats its numbers and forgets its holders, which the guarantees exclude.
     is_excused: bool,
     is_in_disaster: bool,
     /// How often each lock was acquired.
@@ -82,7 +85,23 @@ impl Record {
     }
 
     pub(super) fn end_excuse(&self) {
-        self.0.lock().is_excused = false;
+        let mut told = self.0.lock();
+        (told.is_excused, told.resource) = Default::default();
+    }
+
+    pub(super) fn is_excused(&self) -> bool {
+        self.0.lock().is_excused
+    }
+
+    /// Returns an anomaly unless the resource admits the new holder, and then refuses the former one (guarantee L-11).
+    pub(super) fn fence(&self, new: &Sequencer) -> Option<String> {
+        let mut told = self.0.lock();
+        let Told { resource: (check, last), is_excused: false, .. } = &mut *told else { return None };
+        if let Err(stale) = check.admit(new) {
+            return Some(format!("a resource refuses the new holder: {stale}"));
+        }
+        let former = last.replace(new.clone()).filter(|former| check.admit(former).is_ok())?;
+        Some(format!("a resource admits {former} after {new}"))
     }
 
     pub(super) fn set_disaster(&self, is_in_disaster: bool) {
@@ -101,7 +120,8 @@ impl Record {
 
     /// Whether a client may still trust this tenure.
     pub(super) fn is_latest(&self, lock: &'static str, tenure: u64) -> bool {
-        self.0.lock().tenures[lock] == tenure
+        let told = self.0.lock();
+        told.is_excused || told.tenures[lock] == tenure
     }
 
     pub(super) fn note(&self, activity: Activity) {

@@ -1,4 +1,4 @@
-//! How long etcd's locks wait for holders that a new history does not know (guarantees L-9, M-5, I-4).
+//! How long etcd's locks wait for holders that a new history does not know.
 //!
 //! A session's lease has a maximum, but a client of etcd chooses its own. So the cell remembers the longest one that a lock has had.
 //! A lock that it has never seen probably has the lease of its other contenders, so each of them also waits for its own.
@@ -42,13 +42,6 @@ impl ForgottenLeases {
     pub(crate) fn end_for(&self, key: &[u8], ttl: i64) -> u64 {
         let waits = self.waits.iter().filter(|wait| key.starts_with(&wait.prefix));
         waits.map(|wait| wait.end_for(ttl)).max().unwrap_or(0)
-    }
-
-    /// When the waits that overlap a prefix end for all contenders with a known time to live.
-    pub(crate) fn ends_within(&self, prefix: &[u8]) -> impl Iterator<Item = u64> {
-        let overlaps =
-            move |wait: &&Wait| wait.prefix.starts_with(prefix) || prefix.starts_with(&wait.prefix);
-        self.waits.iter().filter(overlaps).map(|wait| wait.until_ms)
     }
 
     /// A new wait never shortens an earlier one.

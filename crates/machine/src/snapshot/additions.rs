@@ -1,0 +1,77 @@
+//! What cell version 7 and later ones add to a snapshot: a record with their number, and one for each.
+
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::SnapshotError;
+use super::records::{RecordReader, RecordWriter};
+use crate::embargo::Embargo;
+use crate::keyspace::link::{Link, Phase};
+use crate::version::EMBARGO_VERSION;
+use crate::{Path, State, disguise};
+
+/// A new kind of state gets a variant at the end, because the order is part of the durable format.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) enum Addition {
+    Embargo(Embargo),
+    Moved(Path),
+    /// A disk sets the capacity.
+    DiskLimit,
+    /// The standby etcd had ended before the restart from which the move returns.
+    StandbyEnded,
+}
+
+fn of(state: &State) -> Vec<Addition> {
+    let embargoes = state.embargoes.iter().cloned().map(Addition::Embargo);
+    embargoes
+        .chain(state.moved.iter().cloned().map(Addition::Moved))
+        .chain(state.tree.quotas.is_limited_by_disk.then_some(Addition::DiskLimit))
+        .chain(state.etcd_link().filter(|link| link.was_alone).map(|_| Addition::StandbyEnded))
+        .collect()
+}
+
+fn add(state: &mut State, addition: Addition) {
+    match addition {
+        Addition::Embargo(embargo) => state.embargoes.add([embargo]),
+        Addition::Moved(top) => Arc::make_mut(&mut state.moved).push(top),
+        Addition::DiskLimit => state.tree.quotas.is_limited_by_disk = true,
+        Addition::StandbyEnded => {
+            let link = state.etcd_link().filter(|link| link.phase == Phase::Returning);
+            state.etcd_link = link.map(|link| Arc::new(Link { was_alone: true, ..Link::clone(link) }));
+        }
+    }
+}
+
+pub(super) fn write(state: &State, records: &mut RecordWriter<'_, impl Write>) -> io::Result<()> {
+    let additions = of(state);
+    records.record(&(additions.len() as u64))?;
+    additions.iter().try_for_each(|addition| records.record(addition))
+}
+
+pub(super) fn read(
+    records: &mut RecordReader<'_, impl Read>,
+    version: u32,
+) -> Result<Vec<Addition>, SnapshotError> {
+    let count = if version >= EMBARGO_VERSION { records.record("the number of additions", 0)? } else { 0 };
+    (0..count).map(|index| records.record("addition", index)).collect()
+}
+
+/// Completes a state that has everything else.
+pub(super) fn restore(state: &mut State, additions: Vec<Addition>) -> Result<(), String> {
+    if state.version < EMBARGO_VERSION {
+        state.tree.quotas.is_limited_by_disk = state.capacity().is_some_and(disguise::is_capacity_of_disk);
+        if state.etcd_link().is_some_and(|link| disguise::was_alone(link)) {
+            add(state, Addition::StandbyEnded);
+        }
+        return Ok(());
+    }
+    additions.iter().for_each(|addition| add(state, addition.clone()));
+    // Each state has exactly one encoding.
+    if of(state) == additions {
+        Ok(())
+    } else {
+        Err("its additions are out of order or out of place".to_owned())
+    }
+}

@@ -1,0 +1,79 @@
+//! Each cell kept the progress of others, so that it could show them their rollback.
+
+use serde::{Deserialize, Serialize};
+
+use crate::Path;
+use crate::state::State;
+use crate::timeline::Progress;
+
+const RECORDS: &str = "/ls/seen/";
+
+/// Records the answer of a listed cell to a declaration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
+pub struct NoteProgress {
+    /// The name of the cell.
+    pub cell: String,
+    /// How far it has come.
+    pub progress: Progress,
+}
+
+impl NoteProgress {
+    /// Also forgets the cells that are no longer listed.
+    pub(crate) fn apply(self, state: &mut State) {
+        if !state.is_version_6() {
+            return;
+        }
+        let encoded = postcard::to_stdvec(&self.progress).expect("numbers can be encoded");
+        state.write_internal(Path::internal(&format!("{RECORDS}{}", self.cell)), encoded.into());
+        let names = state.records_in::<Progress>(RECORDS).map(|(path, _)| path.clone());
+        for path in
+            Vec::from_iter(names.filter(|it| state.cell_map.cell(&it.as_str()[RECORDS.len()..]).is_none()))
+        {
+            state.tree.nodes.remove(&path);
+        }
+    }
+}
+
+impl State {
+    /// How far the cell has come.
+    #[doc(hidden)]
+    pub fn progress(&self) -> Progress {
+        let (timeline, key_revision) =
+            (self.timelines.current(), self.keyspace.store().revision().unsigned_abs());
+        let (history, lock_ttl) = (self.history.id, self.longest_lock_ttl());
+        Progress { history, timeline, revision: self.revision(), key_revision, lock_ttl }
+    }
+
+    /// Takes what a declaration has shown of a lost past.
+    pub(crate) fn learn_of_past(&mut self, proves_rollback: bool, lock_ttl: Option<i64>) {
+        let is_proof = proves_rollback && self.is_version_6();
+        if let Some(restart) = self.timelines.restart.as_mut().filter(|_| is_proof) {
+            restart.is_rollback = true;
+            let since_ms = restart.began_ms();
+            self.await_leases(bytes::Bytes::new(), since_ms);
+            self.derive_embargoes();
+        }
+        lock_ttl.into_iter().for_each(|ttl| self.learn_lock_ttl(ttl));
+    }
+
+    /// The cell time until which no lock is granted, because the cell was rolled back.
+    #[doc(hidden)]
+    pub fn rollback_delay(&self) -> Option<u64> {
+        self.recent_restart().filter(|restart| restart.is_rollback).map(|restart| restart.until_ms)
+    }
+
+    pub(super) fn forget_rollbacks(&mut self) {
+        self.timelines.restart.iter_mut().for_each(|restart| restart.is_rollback = false);
+        for path in Vec::from_iter(self.records_in::<Progress>(RECORDS).map(|(path, _)| path.clone())) {
+            self.tree.nodes.remove(&path);
+        }
+    }
+
+    /// How far this cell has seen another one come.
+    #[doc(hidden)]
+    pub fn progress_of(&self, cell: &str) -> Option<Progress> {
+        postcard::from_bytes(&self.tree.contents(&Path::internal(&format!("{RECORDS}{cell}"))).ok()?.contents)
+            .ok()
+    }
+}
