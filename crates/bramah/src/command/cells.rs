@@ -86,7 +86,9 @@ async fn resume(
             client.forget_leases().await?;
         }
         let wait = if consent.dry_run { "would no longer wait" } else { "no longer wait" };
-        lines.push(format!("etcd's locks {wait} for more than two minutes"));
+        lines.push(format!(
+            "etcd's free locks {wait} for more than two minutes; a held one ends with its lease"
+        ));
     }
     let accepts = if consent.dry_run { "would accept changes" } else { "accepts changes now" };
     lines.extend(is_fenced.then(|| format!("this cell {accepts}")));

@@ -66,7 +66,9 @@ fn why(reason: &LostReason, expiry: Option<String>) -> String {
             return format!("the session expired: {}", expiry.as_deref().unwrap_or("its lease ran out"));
         }
         LostReason::NodeDeleted => "its node was deleted",
-        LostReason::HandleClosed => "an ACL no longer allows it, or it was switched to another cell",
+        LostReason::HandleClosed => {
+            "another cell has taken it over, which `bramah status` names, or an ACL no longer allows it"
+        }
         _ => "the cell reports that it is not held",
     }
     .to_owned()

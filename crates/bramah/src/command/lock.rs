@@ -165,11 +165,13 @@ async fn list(shared: &Shared, below: &str) -> Result<(), Failure> {
             let more = format!("and {unnamed} more");
             table.add_row([lock.path.clone(), String::new(), "wait".into(), more, String::new()]);
         }
-        if lock.delay_left_ms > 0 {
-            let left = since(lock.delay_left_ms);
-            let place = if lock.withheld.is_empty() { "lock-delay" } else { "withheld" };
-            table.add_row([lock.path.clone(), String::new(), place.into(), String::new(), left]);
-        }
+        // The lines below the table say for how long a lock is withheld.
+        let (place, left) = match lock.delay_left_ms {
+            _ if !lock.withheld.is_empty() && lock.holders.is_empty() => ("withheld", String::new()),
+            left @ 1.. if lock.withheld.is_empty() => ("lock-delay", since(left)),
+            _ => continue,
+        };
+        table.add_row([lock.path.clone(), String::new(), place.into(), String::new(), left]);
     }
     let mut text = table.trim_fmt();
     for it in &withheld {

@@ -52,6 +52,7 @@ pub fn of(state: &State) -> Option<EtcdMove> {
         Phase::Alone => format!("etcd is no standby any more, because {}: the way back is a snapshot", link.why),
         Phase::Restored => "the cell was restored during a move from etcd, and its keyspace is closed: run `bramah etcd finish`, with --discard if etcd is in charge".to_owned(),
         Phase::Unfenced => "the fence of etcd was lifted, so the keyspace is closed: if etcd has the data to keep, run `bramah etcd finish --discard`; otherwise stop etcd, and restore a backup of the cell".to_owned(),
+        Phase::Returning => "all replicas have restarted, so calls of the keyspace wait for at most 10 s, to see whether the standby etcd was put in charge meanwhile".to_owned(),
         Phase::Copying | Phase::Discarded => String::new(),
         _ if link.phase.is_at_etcd() && !link.trouble.is_empty() => {
             format!("{}. If etcd or its data is lost for good, see docs/etcd-moving.md before you discard the copy", link.trouble)
