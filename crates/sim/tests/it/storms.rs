@@ -224,7 +224,7 @@ fn a_grant_that_a_switch_has_overtaken_may_be_repeated_before_it_is_answered() {
 }
 
 #[test]
-fn a_switch_between_distant_cells_completes_although_locks_get_longer() {
+fn a_switch_between_distant_cells_completes() {
     if !is_full() {
         return println!("LEFT OUT: it is slow, and needs --full");
     }

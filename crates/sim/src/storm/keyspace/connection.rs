@@ -20,12 +20,14 @@ pub(in crate::storm) struct Connection {
     /// Counts through the addresses.
     place: usize,
     client: Option<Client>,
+    /// Whether it calls an etcd that may be fenced.
+    pub(in crate::storm) may_meet_fence: bool,
 }
 
 impl Connection {
     /// Connects when it is first used, to the address at this place.
     pub(in crate::storm) fn new(application: &Application, place: usize) -> Self {
-        Self { application: application.clone(), place, client: None }
+        Self { application: application.clone(), place, client: None, may_meet_fence: false }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -67,6 +69,7 @@ impl Connection {
         match status.code {
             Code::Unavailable => self.move_on(),
             Code::OutOfRange | Code::NotFound | Code::ResourceExhausted | Code::FailedPrecondition => {}
+            Code::PermissionDenied if self.may_meet_fence => {}
             _ => {
                 self.application.watch.report(format!("{} told a client of etcd: {status:?}", self.address()))
             }

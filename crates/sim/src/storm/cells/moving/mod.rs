@@ -182,6 +182,7 @@ async fn use_keyspace(application: Application, ttl: Option<Duration>) {
 async fn straggle(application: Application) {
     let (mut connection, mut random) =
         (Connection::new(&application, 0), StdRng::seed_from_u64(application.seed));
+    connection.may_meet_fence = true;
     let mut written = 0;
     while pause(&application, &mut random).await {
         written += 1;
