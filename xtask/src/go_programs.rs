@@ -51,6 +51,16 @@ const OLDER_ETCDS: [Release; 2] = [
 const KINE: Release =
     Release { name: "kine", version: "v0.17.6", programs: &[("kine", "github.com/k3s-io/kine")], ..ETCD };
 
+const PEBBLE: Release = Release {
+    name: "pebble",
+    version: "v2.10.3",
+    programs: &[
+        ("pebble", "github.com/letsencrypt/pebble/v2/cmd/pebble"),
+        ("pebble-challtestsrv", "github.com/letsencrypt/pebble/v2/cmd/pebble-challtestsrv"),
+    ],
+    ..ETCD
+};
+
 const VITESS: Release = Release {
     name: "vitess",
     version: "v0.24.4",
@@ -104,6 +114,11 @@ pub fn older_etcds(root: &Path) -> Result<PathBuf> {
 /// The folder with `kine`.
 pub fn kine(root: &Path) -> Result<PathBuf> {
     KINE.install(root)
+}
+
+/// The folder with Pebble, which is a certificate authority for tests, and its DNS server.
+pub fn pebble(root: &Path) -> Result<PathBuf> {
+    PEBBLE.install(root)
 }
 
 /// A module of ours in which the packages of Vitess can be tested.

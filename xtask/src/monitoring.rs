@@ -16,10 +16,11 @@ use crate::{trials, workspace};
 pub(crate) const NOT_INSTALLED: &str =
     "promtool is not installed; it is part of Prometheus, and in Debian's package `prometheus`";
 
-const CHECKS: [[&str; 3]; 3] = [
+const CHECKS: [[&str; 3]; 4] = [
     ["check", "config", "prometheus.yml"],
     ["check", "rules", "alerts.yml"],
     ["test", "rules", "alerts-test.yml"],
+    ["test", "rules", "proxy-alerts-test.yml"],
 ];
 
 /// Each check takes about a second.

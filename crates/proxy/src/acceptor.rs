@@ -13,9 +13,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
+use crate::options::Listener;
 use crate::proxy_protocol::{self, Ends};
 use crate::request::client::ConnectionSlot;
-use crate::request::{connection, tunnel};
+use crate::request::{connection, tcp};
 use crate::router::Router;
 use crate::settings::Mode;
 use crate::shared::Permit;
@@ -74,9 +75,9 @@ pub(crate) struct Acceptor {
 
 impl Acceptor {
     /// Serves until the proxy drains, then finishes what is under way. The owner of the runtime sets the time limit.
-    pub(crate) async fn run(self, listener: std::net::TcpListener, mut stage: watch::Receiver<Stage>) {
-        let listener = match TcpListener::from_std(listener) {
-            Ok(listener) => listener,
+    pub(crate) async fn run(self, sockets: Vec<std::net::TcpListener>, mut stage: watch::Receiver<Stage>) {
+        let sockets: Vec<_> = match sockets.into_iter().map(TcpListener::from_std).collect() {
+            Ok(sockets) => sockets,
             Err(error) => {
                 let worker = self.worker.number;
                 tracing::error!(%error, worker, "a worker cannot listen and serves nothing");
@@ -89,10 +90,19 @@ impl Acceptor {
         let mut sweep = tokio::time::interval(shortest.clamp(Duration::from_millis(1), SWEEP));
         sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (alive, mut all_gone) = mpsc::channel::<()>(1);
+        let mut index = 0;
         loop {
+            // The sockets take turns, so that a busy one starves no other.
+            let accepting = poll_fn(|cx| {
+                let mut polls = sockets.iter().map(|_| {
+                    index = (index + 1) % sockets.len();
+                    sockets[index].poll_accept(cx).map_ok(|(tcp, client)| (index, tcp, client))
+                });
+                polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+            });
             tokio::select! {
-                accepted = listener.accept() => match accepted {
-                    Ok((tcp, client)) => self.serve(tcp, client, alive.clone()),
+                accepted = accepting => match accepted {
+                    Ok((index, tcp, client)) => self.serve(index, tcp, client, alive.clone()),
                     Err(error) => {
                         tracing::warn!(%error, "cannot accept a connection; trying again");
                         tokio::time::sleep(PAUSE_AFTER_ERROR).await;
@@ -102,8 +112,8 @@ impl Acceptor {
                 () = reached(&mut stage, Stage::Draining) => break,
             }
         }
-        self.accept_backlog(&listener, &alive).await;
-        drop((listener, alive));
+        self.accept_backlog(&sockets, &alive).await;
+        drop((sockets, alive));
         let mut next = Stage::Closing;
         loop {
             tokio::select! {
@@ -121,20 +131,22 @@ impl Acceptor {
         }
     }
 
-    /// Accepts the connections that the kernel has already established. Closing the listener would reset them.
-    async fn accept_backlog(&self, listener: &TcpListener, alive: &mpsc::Sender<()>) {
-        for _ in 0..BACKLOG {
-            let waiting = poll_fn(|cx| match listener.poll_accept(cx) {
-                Poll::Ready(accepted) => Poll::Ready(accepted.ok()),
-                Poll::Pending => Poll::Ready(None),
-            });
-            let Some((tcp, client)) = waiting.await else { break };
-            self.serve(tcp, client, alive.clone());
+    /// Accepts the connections that the kernel has already established. Closing a socket would reset them.
+    async fn accept_backlog(&self, sockets: &[TcpListener], alive: &mpsc::Sender<()>) {
+        for (index, socket) in sockets.iter().enumerate() {
+            for _ in 0..BACKLOG {
+                let waiting = poll_fn(|cx| match socket.poll_accept(cx) {
+                    Poll::Ready(accepted) => Poll::Ready(accepted.ok()),
+                    Poll::Pending => Poll::Ready(None),
+                });
+                let Some((tcp, client)) = waiting.await else { break };
+                self.serve(index, tcp, client, alive.clone());
+            }
         }
     }
 
-    /// Starts a task for a new connection, unless there are too many.
-    fn serve(&self, mut tcp: TcpStream, client: SocketAddr, alive: mpsc::Sender<()>) {
+    /// Starts a task for a new connection of the listener with this index, unless there are too many.
+    fn serve(&self, index: usize, mut tcp: TcpStream, client: SocketAddr, alive: mpsc::Sender<()>) {
         let shared = &self.worker.shared;
         let Some(permit) =
             Permit::take(shared, |shared| &shared.connections, shared.settings.limits.connections)
@@ -149,12 +161,27 @@ impl Acceptor {
         let slot = ConnectionSlot { _permit: permit, _alive: alive };
         tokio::spawn(async move {
             let Some(ends) = ends_of(&worker, &mut tcp, client).await else { return };
-            if worker.shared.settings.mode == Mode::Http {
-                connection::serve(worker, router, tcp, ends.client, slot).await;
-            } else if let Some(directory) = router.only() {
-                tunnel::serve_tcp(worker, &directory, tcp, ends).await;
-                drop(slot);
+            let listener = &worker.shared.options.listeners[index];
+            let tls = matches!(listener, Listener::Tls(_)).then(|| worker.shared.tls.acceptor()).flatten();
+            let route = match listener {
+                Listener::Tcp(_, name) => router.find_tcp(name).or_else(|| {
+                    worker.counts().no_instance.fetch_add(1, Relaxed);
+                    worker.failure_log.report(
+                        worker.clock().now(),
+                        None,
+                        format_args!("the table has no [[tcp]] route named {name}"),
+                    );
+                    None
+                }),
+                _ if worker.shared.settings.mode == Mode::Http => {
+                    return connection::serve(worker, router, tcp, ends.client, tls, slot).await;
+                }
+                _ => router.only(),
+            };
+            if let Some(route) = route {
+                tcp::serve(worker, route, tcp, ends, tls).await;
             }
+            drop(slot);
         });
     }
 

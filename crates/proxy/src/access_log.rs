@@ -21,7 +21,9 @@ const MAX_TEXT_BYTES: usize = 2_048;
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Entry {
     time: String,
-    client: Option<IpAddr>,
+    pub(crate) client: Option<IpAddr>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) request_id: Option<String>,
     #[serde(flatten)]
     pub(crate) request: Option<Request>,
     #[serde(skip_serializing_if = "Option::is_none")]

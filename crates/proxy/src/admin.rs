@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bramah_metrics::MetricsText;
-use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -21,6 +20,7 @@ use tokio::time::timeout;
 use crate::acceptor;
 use crate::catalog::Condition;
 use crate::metrics::Figures;
+use crate::request::error_response::text_response as text;
 use crate::request::response_body::ResponseBody;
 use crate::router::Router;
 use crate::shared::Shared;
@@ -54,6 +54,13 @@ pub(crate) fn figures(Observed { shared, router, condition }: &Observed) -> Figu
         access_log_lost: shared.access_log.as_ref().map_or(0, |log| log.lost()),
         ..Figures::default()
     };
+    figures.certificates = shared.tls.certificates.figures();
+    if let Some(store) = &shared.store {
+        figures.state_failing |= store.is_state_failing.load(Relaxed);
+        figures.tls_failing |=
+            store.has_foreign_certificate.load(Relaxed) || store.has_foreign_account.load(Relaxed);
+        figures.certificates_missing = store.missing.load(Relaxed);
+    }
     router.for_each_directory(|directory| {
         figures.ejections += directory.ejections();
         figures.panics |= directory.panics();
@@ -140,11 +147,4 @@ fn answer(observed: &Observed, request: &Request<Incoming>) -> Response<Response
         "/ready" => text(StatusCode::SERVICE_UNAVAILABLE, "there is no instance\n"),
         _ => text(StatusCode::NOT_FOUND, "this port serves /metrics, /figures (JSON) and /ready\n"),
     }
-}
-
-fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<ResponseBody> {
-    let mut response = Response::new(ResponseBody::Text(text.into()));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    response
 }

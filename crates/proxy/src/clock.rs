@@ -24,3 +24,8 @@ impl Clock {
         Time::from_nanos(moment.saturating_duration_since(self.start).as_nanos() as u64)
     }
 }
+
+/// Seconds since 1970, by this machine's clock.
+pub(crate) fn time_of_day() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}

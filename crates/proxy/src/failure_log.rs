@@ -25,6 +25,18 @@ impl FailureLog {
         }
     }
 
+    /// The same for a tunnel that the proxy has closed.
+    pub(crate) fn report_idle(&self, now: Time, instance: &str, limit: Duration) {
+        if let Some(left_out) = self.turn(now) {
+            tracing::warn!(
+                instance,
+                ?limit,
+                left_out,
+                "closed a connection on which nothing moved within the stream timeout"
+            );
+        }
+    }
+
     /// How many failures were left out before this one; `None` if this one is left out too.
     fn turn(&self, now: Time) -> Option<u64> {
         if now.nanos() < self.not_before.load(Relaxed) {

@@ -29,8 +29,8 @@
 //! 2. `request::connection` detects which protocol the client speaks. `message::framing` validates HTTP/1
 //!    before hyper parses it, and refuses input that another parser could read differently.
 //!    `downstream::connection_state` records I/O activity, and a connection that exceeds a timeout is closed.
-//! 3. `request::exchange` checks the head, asks the `router` for its route, removes hop-by-hop headers, adds the forwarding headers, and
-//!    counts the request.
+//! 3. `request::exchange` checks the head, and asks the `router` for its route. `request::admission` decides whether the
+//!    client may use that. Then the exchange removes hop-by-hop headers, adds the forwarding headers, and counts the request.
 //! 4. `request::forward` lets `upstream::directory` pick an instance, and sends the request through that
 //!    instance's `upstream::endpoint`. HTTP/1.1 uses `upstream::http1`. HTTP/2 uses hyper, on connections
 //!    from `upstream::http2`. After a failure, the proxy tries another instance if a retry is safe and the
@@ -38,6 +38,11 @@
 //! 5. The bodies are streamed. `upstream::request_body` buffers the start of the request body for a retry.
 //!    `request::response_body` tells the balancer how the call ended. If the instance aborts its response,
 //!    the proxy aborts the response to the client too.
+//!
+//! # Certificates
+//!
+//! `certificates` chooses among those from files and those in the `store`, which is a directory in the cell. The proxy that
+//! holds the lock of that directory orders them (`acme`), and every proxy answers the challenges that it finds there.
 //!
 //! `docs/proxy.md` is the guide for operators.
 
@@ -53,9 +58,15 @@ mod failure_log;
 mod access_log;
 mod proxy_protocol;
 mod term;
+mod gate;
+mod doubts;
+mod private_file;
+mod rate_limit;
+mod passwords;
 mod stage;
 mod stream;
 mod certificates;
+mod store;
 mod tls;
 mod message;
 mod downstream;
@@ -63,22 +74,25 @@ mod shared;
 mod worker;
 mod upstream;
 mod catalog;
+mod active_route;
 mod router;
 mod request;
 mod udp;
 mod acceptor;
 mod admin;
 mod registry;
+mod acme;
 mod source;
 mod proxy;
 #[doc(hidden)]
 pub mod internal;
 
+pub use acme::Acme;
 pub use bramah_balance::Instance;
 pub use bramah_routes as routes;
 pub use ipnet::IpNet;
-pub use metrics::{Figures, InstanceFigures, RouteFigures};
-pub use options::{Options, ProxyProtocol};
+pub use metrics::{CertificateFigures, Figures, InstanceFigures, RouteFigures};
+pub use options::{Listener, Options, ProxyProtocol};
 pub use proxy::{Proxy, StartError, Stopped};
 pub use registry::{Chosen, Followed, NameError};
 pub use settings::{
@@ -86,5 +100,6 @@ pub use settings::{
     UpstreamTlsSettings,
 };
 pub use source::{Source, SourceError, SourceOptions, Wanted};
+pub use store::StoreKey;
 pub use tls::TlsError;
 pub use upstream::directory::{Upstream, Upstreams};

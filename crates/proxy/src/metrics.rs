@@ -155,6 +155,22 @@ pub struct Figures {
     pub tls_failing: bool,
     /// Lines that could not be written to the access log.
     pub access_log_lost: u64,
+    /// The certificates that the proxy presents.
+    pub certificates: Vec<CertificateFigures>,
+    /// Hosts that are to get a certificate by ACME, and have no valid one.
+    pub certificates_missing: u64,
+}
+
+/// The certificate that a proxy presents for one name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct CertificateFigures {
+    /// The DNS name, or the file of a certificate that has none.
+    pub name: String,
+    /// When it expires, in seconds since 1970.
+    pub expires: u64,
+    /// Whether it should have been renewed by now.
+    pub expiring: bool,
 }
 
 /// One instance as a proxy sees it.
@@ -316,7 +332,27 @@ impl Figures {
         }
         self.write_instances(&mut text);
         self.write_routes(&mut text);
+        self.write_certificates(&mut text);
         text.finish()
+    }
+
+    fn write_certificates(&self, text: &mut MetricsText) {
+        let expiring = self.certificates.iter().filter(|it| it.expiring).count() as u64;
+        text.single(
+            "certificates_expiring",
+            Kind::Gauge,
+            "Names whose certificate should have been renewed",
+            expiring,
+        );
+        text.single(
+            "certificates_missing",
+            Kind::Gauge,
+            "Hosts for which ACME has brought no valid certificate",
+            self.certificates_missing,
+        );
+        let name = "certificate_expiry_timestamp_seconds";
+        text.begin(name, Kind::Gauge, "When the certificate for a name expires");
+        self.certificates.iter().for_each(|it| text.sample(name, &[("name", &it.name)], it.expires));
     }
 
     fn write_routes(&self, text: &mut MetricsText) {

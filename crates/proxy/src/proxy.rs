@@ -1,5 +1,6 @@
 //! The proxy as a whole: starts the workers, follows the list of instances, and stops.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::access_log::AccessLog;
 use crate::admin::{self, Observed};
 use crate::catalog::Catalog;
 use crate::metrics::Figures;
-use crate::options::Options;
+use crate::options::{Listener, Options};
 use crate::router::Router;
 use crate::settings::{Mode, Settings};
 use crate::shared::Shared;
@@ -84,7 +85,6 @@ pub struct Proxy {
     shared: Arc<Shared>,
     observed: Observed,
     shares_port: bool,
-    address: SocketAddr,
     admin: Option<SocketAddr>,
     threads: Vec<JoinHandle<()>>,
     all_ended: mpsc::Receiver<()>,
@@ -127,16 +127,25 @@ impl Proxy {
     }
 
     /// Not async, so that only this crate compiles it.
-    fn start_workers(settings: Settings, options: Options, source: &Source) -> Result<Self, StartError> {
+    fn start_workers(settings: Settings, mut options: Options, source: &Source) -> Result<Self, StartError> {
+        if options.listeners.is_empty() {
+            let is_secure = has_certificates(&settings, &options, source);
+            options.listeners.push(if is_secure {
+                Listener::Tls(settings.listen)
+            } else {
+                Listener::Plain(settings.listen)
+            });
+        }
         if let Some(problem) = contradiction(&settings, &options, source) {
             return Err(StartError::Setting(problem));
         }
-        let shares_port = match settings.mode {
-            Mode::Udp { .. } => std::net::UdpSocket::bind(settings.listen).is_err(),
-            Mode::Http | Mode::Tcp => acceptor::is_taken(settings.listen),
-        };
-        let listeners = listen(&settings)?;
-        let address = listeners[0].address(settings.listen)?;
+        let shares_port = options.listeners.iter().any(|listener| match settings.mode {
+            Mode::Udp { .. } => std::net::UdpSocket::bind(listener.address()).is_err(),
+            Mode::Http | Mode::Tcp => acceptor::is_taken(listener.address()),
+        });
+        let sockets: Vec<_> = (0..settings.workers)
+            .map(|_| Sockets::new(&mut options.listeners, settings.mode))
+            .collect::<Result<_, _>>()?;
         let admin = settings.admin.map(|address| listen_for_admin(address, shares_port)).transpose()?;
         let admin_address = match (&admin, settings.admin) {
             (Some(listener), Some(address)) => {
@@ -148,10 +157,17 @@ impl Proxy {
             AccessLog::open(path).map_err(|error| StartError::AccessLog { path: path.clone(), error })
         };
         let access_log = options.access_log.as_ref().map(open).transpose()?;
-        let shared = Arc::new(Shared::new(settings, options, access_log)?);
+        let shared = Arc::new(Shared::new(settings, options, access_log, source.store())?);
         let (router, mut catalogs) = (Arc::new(Router::new(Arc::clone(&shared))), source.catalogs());
         // Before a client can connect, so that the first request finds an instance.
         router.update(&catalogs.borrow_and_update());
+        for listener in &shared.options.listeners {
+            if let Listener::Tcp(address, route) = listener
+                && router.find_tcp(route).is_none()
+            {
+                tracing::warn!(%address, "the table has no [[tcp]] route named {route}, so the connections of this address are closed");
+            }
+        }
         let observed = Observed {
             shared: Arc::clone(&shared),
             router: Arc::clone(&router),
@@ -162,26 +178,31 @@ impl Proxy {
             shared: Arc::clone(&shared),
             observed: observed.clone(),
             shares_port,
-            address,
             admin: admin_address,
             threads: Vec::new(),
             all_ended,
         };
-        for (number, listener) in listeners.into_iter().enumerate() {
+        for (number, sockets) in sockets.into_iter().enumerate() {
             let worker = Arc::new(Worker::new(number, Arc::clone(&shared)));
-            proxy.threads.push(start_worker(worker, Arc::clone(&router), listener, ended.clone())?);
+            proxy.threads.push(start_worker(worker, Arc::clone(&router), sockets, ended.clone())?);
         }
         tokio::spawn(follow(router, shared.stage.subscribe(), catalogs));
         tokio::spawn(tls::follow_files(Arc::clone(&shared.tls), shared.stage.subscribe()));
+        tokio::spawn(tls::watch_expiry(Arc::clone(&shared.tls), shared.stage.subscribe()));
         if let Some(listener) = admin {
             tokio::spawn(admin::serve(observed, listener));
         }
         Ok(proxy)
     }
 
-    /// The address that clients connect to.
+    /// The first address that clients connect to.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.listeners()[0].address()
+    }
+
+    /// All of them, each with the port that it has got.
+    pub fn listeners(&self) -> &[Listener] {
+        &self.shared.options.listeners
     }
 
     /// The address that serves metrics and health.
@@ -246,39 +267,62 @@ impl Drop for Proxy {
 }
 
 /// What a worker listens on.
-enum Listener {
-    Streams(std::net::TcpListener),
-    Datagrams { socket: std::net::UdpSocket, responses: Option<u32> },
+enum Sockets {
+    /// One for each listener.
+    Streams(Vec<std::net::TcpListener>),
+    Datagrams {
+        socket: std::net::UdpSocket,
+        responses: Option<u32>,
+    },
 }
 
-impl Listener {
-    fn new(address: SocketAddr, mode: Mode) -> Result<Self, StartError> {
-        let listener = match mode {
-            Mode::Http | Mode::Tcp => acceptor::listen(address).map(Listener::Streams),
-            Mode::Udp { responses } => {
-                udp::listen(address).map(|socket| Listener::Datagrams { socket, responses })
-            }
-        };
-        listener.map_err(|error| StartError::Listen { address, error })
+impl Sockets {
+    /// Writes the ports that it has got into the listeners, so that the next worker gets the same ones.
+    fn new(listeners: &mut [Listener], mode: Mode) -> Result<Self, StartError> {
+        fn bind<S>(
+            listener: &mut Listener,
+            listen: fn(SocketAddr) -> io::Result<S>,
+            bound: fn(&S) -> io::Result<SocketAddr>,
+        ) -> Result<S, StartError> {
+            let address = listener.address();
+            let socket = listen(address)
+                .and_then(|socket| bound(&socket).map(|bound| listener.move_to(bound)).map(|()| socket));
+            socket.map_err(|error| StartError::Listen { address, error })
+        }
+        if let (Mode::Udp { responses }, [only]) = (mode, &mut *listeners) {
+            return Ok(Sockets::Datagrams {
+                socket: bind(only, udp::listen, std::net::UdpSocket::local_addr)?,
+                responses,
+            });
+        }
+        let sockets = listeners
+            .iter_mut()
+            .map(|listener| bind(listener, acceptor::listen, std::net::TcpListener::local_addr));
+        sockets.collect::<Result<_, _>>().map(Sockets::Streams)
     }
+}
 
-    fn address(&self, wanted: SocketAddr) -> Result<SocketAddr, StartError> {
-        let address = match self {
-            Listener::Streams(listener) => listener.local_addr(),
-            Listener::Datagrams { socket, .. } => socket.local_addr(),
-        };
-        address.map_err(|error| StartError::Listen { address: wanted, error })
-    }
+fn has_certificates(settings: &Settings, options: &Options, source: &Source) -> bool {
+    settings.tls.is_some() || options.certificates.is_some() || source.store().is_some()
 }
 
 fn contradiction(settings: &Settings, options: &Options, source: &Source) -> Option<&'static str> {
-    let has_certificate = settings.tls.is_some() || options.certificates.is_some();
+    let (has_certificate, listeners) = (has_certificates(settings, options, source), &options.listeners);
+    let has_tcp_route = listeners.iter().any(|it| matches!(it, Listener::Tcp(..)));
+    let addresses = || listeners.iter().map(Listener::address).filter(|it| it.port() != 0);
     let (is_http, is_udp) = (settings.mode == Mode::Http, matches!(settings.mode, Mode::Udp { .. }));
     let table = Arc::clone(&source.catalogs().borrow().table);
     let follows_leader = table.backends().any(|backend| matches!(backend, bramah_routes::Backend::Leader(_)));
     let needs_streams =
         options.access_log.is_some() || options.close_on_down || !options.proxy_protocol_from.is_empty();
     [
+        (addresses().count() != BTreeSet::from_iter(addresses()).len(), "two listeners have the same address"),
+        (is_udp && listeners.len() > 1, "a proxy for UDP has one address"),
+        (has_tcp_route && !source.has_table(), "a listener for a TCP route needs a route table"),
+        (
+            !has_certificate && listeners.iter().any(|it| matches!(it, Listener::Tls(_))),
+            "a listener with TLS needs certificates, from files or from the cell",
+        ),
         (settings.workers == 0, "a proxy needs at least one worker"),
         (
             settings.limits.head_bytes < 8_192,
@@ -297,8 +341,8 @@ fn contradiction(settings: &Settings, options: &Options, source: &Source) -> Opt
             "routes and cookies work only with HTTP",
         ),
         (
-            settings.mode != Mode::Tcp && options.send_proxy_protocol.is_some(),
-            "the PROXY protocol is sent only in the mode tcp; HTTP instances get X-Forwarded-For",
+            settings.mode != Mode::Tcp && !has_tcp_route && options.send_proxy_protocol.is_some(),
+            "the PROXY protocol is sent only in the mode tcp, or for TCP routes; HTTP instances get X-Forwarded-For",
         ),
         (
             options.client_roots.is_some() && !has_certificate,
@@ -320,21 +364,10 @@ fn listen_for_admin(address: SocketAddr, may_share: bool) -> Result<std::net::Tc
     listener.map_err(|error| StartError::Listen { address, error })
 }
 
-/// A listener for each worker, all on the same port.
-fn listen(settings: &Settings) -> Result<Vec<Listener>, StartError> {
-    let first = Listener::new(settings.listen, settings.mode)?;
-    let address = first.address(settings.listen)?;
-    let mut all = vec![first];
-    for _ in 1..settings.workers {
-        all.push(Listener::new(address, settings.mode)?);
-    }
-    Ok(all)
-}
-
 fn start_worker(
     worker: Arc<Worker>,
     router: Arc<Router>,
-    listener: Listener,
+    sockets: Sockets,
     ended: mpsc::Sender<()>,
 ) -> Result<JoinHandle<()>, StartError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -342,12 +375,10 @@ fn start_worker(
     let stage = worker.shared.stage.subscribe();
     let name = format!("proxy-{}", worker.number);
     let thread = std::thread::Builder::new().name(name).spawn(move || {
-        match listener {
-            Listener::Streams(listener) => {
-                runtime.block_on(Acceptor { worker, router }.run(listener, stage));
-            }
-            Listener::Datagrams { socket, responses } => {
-                if let Some(directory) = router.only() {
+        match sockets {
+            Sockets::Streams(sockets) => runtime.block_on(Acceptor { worker, router }.run(sockets, stage)),
+            Sockets::Datagrams { socket, responses } => {
+                if let Some(directory) = router.only().and_then(|route| route.choose(None).cloned()) {
                     runtime.block_on(udp::serve(worker, directory, socket, responses, stage));
                 }
             }
@@ -379,7 +410,7 @@ async fn follow(
                 // The last list stays.
                 Err(_) => sender_exists = false,
             },
-            _ = tick.tick() => router.for_each_directory(|directory| directory.maintain()),
+            _ = tick.tick() => router.maintain(),
             () = reached(&mut stage, Stage::Stopped) => return,
         }
     }

@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use crate::doubts;
 use crate::upstream::directory::{Upstream, Upstreams};
 
 /// The time limit for looking up a host name.
@@ -22,6 +23,8 @@ const LOOK_UP_LIMIT: Duration = Duration::from_secs(2);
 const FIRST_LOOK_UP_LIMIT: Duration = Duration::from_secs(20);
 /// How often host names are looked up again, because their addresses may change.
 const LOOK_UP_AGAIN: Duration = Duration::from_secs(30);
+/// How often a name is looked up while its address refuses connections.
+const LOOK_UP_DOUBTED: Duration = Duration::from_secs(1);
 /// How many host names are looked up at the same time.
 const CONCURRENT_LOOK_UPS: usize = 16;
 
@@ -156,7 +159,10 @@ pub(crate) async fn follow<L: Lister, F: Future<Output = LookUps>>(
 ) {
     let mut again = interval(LOOK_UP_AGAIN);
     again.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut looking, mut all_due) = (None, false);
+    let mut soon = interval(LOOK_UP_DOUBTED);
+    soon.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut doubts, mut doubted) = (doubts::subscribe(), BTreeSet::new());
+    let (mut looking, mut due) = (None, BTreeSet::new());
     loop {
         tokio::select! {
             changed = snapshots.changed() => {
@@ -168,7 +174,12 @@ pub(crate) async fn follow<L: Lister, F: Future<Output = LookUps>>(
                 names.retain(|_, found| !found.is_empty());
             },
             // The first tick comes at once.
-            _ = again.tick() => all_due = true,
+            _ = again.tick() => due.extend(names.keys().cloned()),
+            doubt = doubts.recv() => {
+                doubted.extend(doubt.ok().filter(|name| names.contains_key(&**name)));
+                continue;
+            }
+            _ = soon.tick(), if !doubted.is_empty() => due.extend(std::mem::take(&mut doubted).iter().map(ToString::to_string)),
             // The loop sends changes while names are looked up.
             found = async { looking.as_mut().expect("names are looked up").await }, if looking.is_some() => {
                 looking = None;
@@ -182,8 +193,11 @@ pub(crate) async fn follow<L: Lister, F: Future<Output = LookUps>>(
         if looking.is_none() {
             let wanted = BTreeSet::from_iter(chosen.names(&snapshot));
             names.retain(|name, _| wanted.contains(name));
-            let all = std::mem::take(&mut all_due);
-            let open = wanted.into_iter().filter(|name| all || !names.contains_key(name)).collect::<Vec<_>>();
+            let due = std::mem::take(&mut due);
+            let open = wanted
+                .into_iter()
+                .filter(|name| due.contains(name) || !names.contains_key(name))
+                .collect::<Vec<_>>();
             looking = (!open.is_empty()).then(|| Box::pin(look_up(open)));
         }
     }
@@ -435,5 +449,21 @@ mod tests {
         let expected = [vec!["a.example:80"], vec!["b.example:80", "none.example:80"]];
         assert_eq!(*asked.lock(), expected);
         following.abort();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_connection_starts_a_look_up() {
+        let (_snapshots, told) = watch::channel(snapshot("web", [("a", host("moving.example"))]));
+        let ((lists, mut list), place) = (watch::channel(Arc::default()), Arc::new(Mutex::new(1)));
+        let now = Arc::clone(&place);
+        let look_up =
+            move |open: Vec<String>| std::future::ready(vec![(open[0].clone(), vec![address(*now.lock())])]);
+        tokio::spawn(follow(told, web(None), ResolvedNames::new(), look_up, lists));
+        list.wait_for(|list| ids(list) == ["a"]).await.unwrap();
+        tokio::time::sleep(LOOK_UP_DOUBTED).await;
+        *place.lock() = 2;
+        doubts::raise(&"moving.example:80".into());
+        let moved = list.wait_for(|list| list.instances[0].address == address(2));
+        assert!(timeout(LOOK_UP_DOUBTED * 2, moved).await.is_ok());
     }
 }

@@ -1,56 +1,44 @@
 //! The routes in use, each with the directories of its targets (guarantee F-5).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
-use bramah_routes::{Backend, Miss, Route, Table};
+use bramah_routes::{Backend, ErrorPages, FailureStatuses, Miss, Route, Table, Target, TargetTls};
 
+use crate::active_route::ActiveRoute;
 use crate::catalog::Catalog;
-use crate::metrics::{RouteCounts, RouteFigures};
+use crate::metrics::RouteFigures;
+use crate::rate_limit::Limiter;
 use crate::settings::{HashBy, PolicyKind, Times};
 use crate::shared::Shared;
 use crate::upstream::directory::Directory;
+use crate::upstream::endpoint::Treatment;
 
-/// 2⁶⁴ divided by the golden ratio. Its multiples spread evenly, so that even a few requests have the targets' shares.
-const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
-
-/// A route, with the proxy's settings where it has none.
-#[derive(Debug)]
-pub(crate) struct ActiveRoute {
-    pub(crate) written: Route,
-    pub(crate) targets: Vec<(u32, Arc<Directory>)>,
-    pub(crate) hash_by: Option<HashBy>,
-    pub(crate) affinity_cookie: Option<Arc<str>>,
-    pub(crate) times: Times,
-    /// They outlast a change of the table. The only route of a proxy without a table has none.
-    pub(crate) counts: Option<Arc<RouteCounts>>,
-    turns: AtomicU64,
+/// Targets that agree in this share a directory, which keeps its connections when the table changes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct DirectoryKey {
+    backend: Backend,
+    policy: Option<&'static str>,
+    close_on_down: Option<bool>,
+    tls: Option<Arc<TargetTls>>,
 }
 
-impl ActiveRoute {
-    /// The target for a request. One without a healthy instance leaves its share to the others.
-    pub(crate) fn choose(&self, key: Option<u64>) -> Option<&Arc<Directory>> {
-        if let [(_, only)] = &self.targets[..] {
-            return Some(only);
-        }
-        let weighted = || self.targets.iter().filter(|(weight, _)| *weight > 0);
-        let any_serves = weighted().any(|(_, directory)| directory.serves());
-        let candidates = || weighted().filter(|(_, directory)| !any_serves || directory.serves());
-        let total: u64 = candidates().map(|(weight, _)| u64::from(*weight)).sum();
-        let fraction = key.unwrap_or_else(|| self.turns.fetch_add(1, Relaxed)).wrapping_mul(GOLDEN) >> 32;
-        let (point, mut passed) = ((fraction * total) >> 32, 0);
-        let chosen = candidates().find(|(weight, _)| {
-            passed += u64::from(*weight);
-            point < passed
+impl DirectoryKey {
+    /// For logs and metrics.
+    fn name(&self) -> String {
+        let policy = self.policy.map(|policy| format!(" by {policy}"));
+        let closing = self.close_on_down.map(|closes| format!(" with close_on_down = {closes}"));
+        let tls = self.tls.as_ref().map(|tls| match &tls.name {
+            Some(name) => format!(" over TLS as {name}"),
+            None => if tls.is_on { " over TLS" } else { " without TLS" }.to_owned(),
         });
-        chosen.or(weighted().next()).map(|(_, directory)| directory)
+        [Some(self.backend.to_string()), policy, closing, tls].into_iter().flatten().collect()
     }
 }
 
-/// Routes with the same backend and policy share a directory, which keeps its connections when the table changes.
-type Directories = HashMap<(Backend, Option<&'static str>), Arc<Directory>>;
+type Directories = HashMap<DirectoryKey, Arc<Directory>>;
 
 #[derive(Debug, Default)]
 struct Routes {
@@ -78,10 +66,19 @@ impl Router {
         routes.table.find(host, path).map(|found| (Arc::clone(&routes.active[found.index]), found.rest))
     }
 
-    /// The directory of a proxy without a table, which stays the same.
-    pub(crate) fn only(&self) -> Option<Arc<Directory>> {
+    /// The route of a proxy without a table, which stays the same.
+    pub(crate) fn only(&self) -> Option<Arc<ActiveRoute>> {
+        self.routes.load().active.first().filter(|route| route.counts.is_none()).cloned()
+    }
+
+    pub(crate) fn find_tcp(&self, name: &str) -> Option<Arc<ActiveRoute>> {
         let routes = self.routes.load();
-        routes.active.first().filter(|route| route.counts.is_none())?.choose(None).cloned()
+        routes.table.find_tcp(name).map(|index| Arc::clone(&routes.active[index]))
+    }
+
+    /// The error pages for a request without a route.
+    pub(crate) fn error_pages(&self) -> Arc<ErrorPages> {
+        Arc::clone(self.routes.load().table.error_pages())
     }
 
     /// Takes over a catalog. This may take long, and only one thread calls it.
@@ -90,7 +87,7 @@ impl Router {
         let is_same = Arc::ptr_eq(&before.table, &catalog.table);
         let after =
             if is_same { Arc::clone(&before) } else { Arc::new(self.routes_of(&catalog.table, &before)) };
-        for ((backend, _), directory) in &after.directories {
+        for (DirectoryKey { backend, .. }, directory) in &after.directories {
             catalog.lists.get(backend).into_iter().for_each(|listed| directory.update(listed));
         }
         if !is_same {
@@ -105,56 +102,109 @@ impl Router {
     }
 
     fn routes_of(&self, table: &Arc<Table>, before: &Routes) -> Routes {
-        let (settings, mut directories) = (&self.shared.settings, Directories::new());
-        let counts: HashMap<_, _> =
-            before.active.iter().map(|route| (&route.written.name, &route.counts)).collect();
+        let mut directories = Directories::new();
+        let earlier: HashMap<_, _> =
+            before.active.iter().map(|route| (&route.written.name, &**route)).collect();
+        let mut directory = |route: &Route, target: &Target| {
+            let key = DirectoryKey {
+                backend: target.backend.clone(),
+                policy: route.policy,
+                close_on_down: route.close_on_down,
+                tls: target.tls.clone(),
+            };
+            let known = |key: &DirectoryKey| {
+                before.directories.get(key).cloned().unwrap_or_else(|| self.new_directory(route, key))
+            };
+            Arc::clone(directories.entry(key).or_insert_with_key(known))
+        };
+        // One user's errors must not move the others. Routes share their instances, so this holds for all routes of a backend.
+        let Shared { settings, options, .. } = &*self.shared;
+        let binds = |route: &&Route| {
+            let has_key = route.hash_by.is_some() || settings.hash_by.is_some() && settings.policy.hashes();
+            has_key
+                || route.affinity_cookie.is_some()
+                || options.affinity_cookie.is_some()
+                || route.to.len() > 1
+        };
+        let bound: HashSet<_> =
+            table.routes().iter().filter(binds).flat_map(|route| &route.to).map(|it| &it.backend).collect();
         let active = table.routes().iter().map(|route| {
-            let targets = route.to.iter().map(|target| {
-                let directory =
-                    directories.entry((target.backend.clone(), route.policy)).or_insert_with_key(|key| {
-                        before
-                            .directories
-                            .get(key)
-                            .cloned()
-                            .unwrap_or_else(|| self.new_directory(route, &target.backend))
-                    });
-                (target.weight, Arc::clone(directory))
+            let mut route = route.clone();
+            if options.failure_statuses.is_none()
+                && route.to.iter().any(|target| bound.contains(&target.backend))
+            {
+                route.failure_statuses.get_or_insert(FailureStatuses::UNAVAILABLE);
+            }
+            let approver = route.forward_auth.as_ref().map(|auth| {
+                let mut own = Route::default();
+                (own.name, own.to) = (Arc::clone(&route.name), vec![auth.target.clone()]);
+                Box::new(self.activate(own, None, &mut directory))
             });
-            let known = counts.get(&route.name).copied().cloned().flatten();
-            Arc::new(ActiveRoute {
-                targets: targets.collect(),
-                hash_by: route
-                    .hash_by
-                    .clone()
-                    .map(HashBy::from)
-                    .or(settings.hash_by.clone().filter(|_| route.policy.is_none())),
-                affinity_cookie: route.affinity_cookie.clone().or(self
-                    .shared
-                    .options
-                    .affinity_cookie
-                    .clone()),
-                times: Times {
-                    request: route.timeout.unwrap_or(settings.times.request),
-                    each_try: route.try_timeout.or(settings.times.each_try),
-                    stream_idle: route.stream_timeout.unwrap_or(settings.times.stream_idle),
-                    ..settings.times
-                },
-                counts: (!route.name.is_empty()).then(|| known.unwrap_or_default()),
-                written: route.clone(),
-                turns: AtomicU64::new(0),
-            })
+            let earlier = earlier.get(&route.name).copied();
+            Arc::new(ActiveRoute { approver, ..self.activate(route, earlier, &mut directory) })
         });
         Routes { table: Arc::clone(table), active: active.collect(), directories }
     }
 
-    fn new_directory(&self, route: &Route, backend: &Backend) -> Arc<Directory> {
-        let name = match route.policy {
-            _ if route.name.is_empty() => String::new(),
-            Some(policy) => format!("{backend} by {policy}"),
-            None => backend.to_string(),
+    /// Its counters and limits continue those of the `earlier` route with its name.
+    fn activate(
+        &self,
+        route: Route,
+        earlier: Option<&ActiveRoute>,
+        directory: &mut impl FnMut(&Route, &Target) -> Arc<Directory>,
+    ) -> ActiveRoute {
+        let Shared { settings, options, .. } = &*self.shared;
+        let limiter = |limit| {
+            let same = earlier.and_then(|it| it.limiter.clone()).filter(|it| it.limit == limit);
+            same.unwrap_or_else(|| Arc::new(Limiter::new(limit)))
         };
+        ActiveRoute {
+            targets: route.to.iter().map(|target| (target.weight, directory(&route, target))).collect(),
+            hash_by: route
+                .hash_by
+                .clone()
+                .map(HashBy::from)
+                .or(settings.hash_by.clone().filter(|_| route.policy.is_none())),
+            affinity_cookie: route.affinity_cookie.clone().or(options.affinity_cookie.clone()),
+            times: Times {
+                request: route.timeout.unwrap_or(settings.times.request),
+                each_try: route.try_timeout.or(settings.times.each_try),
+                stream_idle: route.stream_timeout.unwrap_or(settings.times.stream_idle),
+                ..settings.times
+            },
+            counts: (!route.name.is_empty())
+                .then(|| earlier.and_then(|it| it.counts.clone()).unwrap_or_default()),
+            failure_statuses: route
+                .failure_statuses
+                .or(options.failure_statuses)
+                .unwrap_or(FailureStatuses::ERRORS),
+            has_placeholders: route.has_placeholders(),
+            limiter: route.rate_limit.map(limiter),
+            approver: None,
+            turns: AtomicU64::new(0),
+            written: route,
+        }
+    }
+
+    fn new_directory(&self, route: &Route, key: &DirectoryKey) -> Arc<Directory> {
+        let name = if route.name.is_empty() { String::new() } else { key.name() };
         let policy = route.policy.and_then(PolicyKind::named).unwrap_or(self.shared.settings.policy);
-        Arc::new(Directory::new(name, policy, &self.shared))
+        let treatment = Treatment {
+            security: self.shared.tls.for_target(key.tls.as_ref()),
+            closes_on_down: key.close_on_down.unwrap_or(self.shared.options.close_on_down),
+        };
+        Arc::new(Directory::new(name, policy, treatment, &self.shared))
+    }
+
+    /// Does what depends on time.
+    pub(crate) fn maintain(&self) {
+        let routes = self.routes.load_full();
+        routes.directories.values().for_each(|directory| directory.maintain());
+        routes
+            .active
+            .iter()
+            .flat_map(|route| &route.limiter)
+            .for_each(|limiter| limiter.maintain(self.shared.clock.now()));
     }
 
     pub(crate) fn for_each_directory(&self, visit: impl FnMut(&Arc<Directory>)) {

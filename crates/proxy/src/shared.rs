@@ -9,9 +9,11 @@ use tokio::sync::watch;
 use crate::access_log::AccessLog;
 use crate::clock::Clock;
 use crate::metrics::Counts;
-use crate::options::Options;
+use crate::options::{Listener, Options};
+use crate::passwords::Passwords;
 use crate::settings::Settings;
 use crate::stage::Stage;
+use crate::store::Store;
 use crate::tls::{Tls, TlsError};
 
 /// What all workers share, except for the list of instances, which `upstream::directory` keeps.
@@ -29,6 +31,10 @@ pub(crate) struct Shared {
     /// The counters of each worker.
     pub(crate) counts: Box<[Counts]>,
     pub(crate) tls: Arc<Tls>,
+    pub(crate) store: Option<Arc<Store>>,
+    pub(crate) passwords: Passwords,
+    /// The port to which plain HTTP is redirected.
+    pub(crate) https_port: Option<u16>,
     pub(crate) stage: watch::Sender<Stage>,
 }
 
@@ -37,8 +43,11 @@ impl Shared {
         settings: Settings,
         options: Options,
         access_log: Option<AccessLog>,
+        store: Option<Arc<Store>>,
     ) -> Result<Self, TlsError> {
-        let tls = Arc::new(Tls::new(&settings, &options)?);
+        let tls = Arc::new(Tls::new(&settings, &options, store.as_deref())?);
+        let secure = options.listeners.iter().find(|it| matches!(it, Listener::Tls(_)));
+        let https_port = secure.filter(|_| !options.allow_http).map(|it| it.address().port());
         Ok(Shared {
             clock: Clock::start(),
             options,
@@ -48,6 +57,9 @@ impl Shared {
             requests: AtomicUsize::new(0),
             counts: (0..settings.workers).map(|_| Counts::default()).collect(),
             tls,
+            store,
+            passwords: Passwords::default(),
+            https_port,
             stage: watch::Sender::new(Stage::Serving),
             settings,
         })

@@ -1,10 +1,13 @@
 //! A leader's term, and until when a strict proxy may forward to it (guarantee F-7).
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use http::HeaderValue;
 use rustix::time::{ClockId, clock_gettime};
+use tokio::sync::Notify;
+use tokio::sync::futures::OwnedNotified;
 
 /// The time since the machine started. Unlike an `Instant`, it goes on while the machine is suspended.
 pub(crate) fn uptime() -> Duration {
@@ -22,16 +25,23 @@ pub(crate) struct Term {
     pub(crate) sequencer: HeaderValue,
     /// An [`uptime`] in milliseconds.
     trusted_until: AtomicU64,
+    confirmed: Arc<Notify>,
 }
 
 impl Term {
     /// It is trusted until it is told otherwise.
     pub(crate) fn new(address: String, sequencer: HeaderValue) -> Self {
-        Term { address, sequencer, trusted_until: AtomicU64::new(u64::MAX) }
+        Term { address, sequencer, trusted_until: AtomicU64::new(u64::MAX), confirmed: Arc::default() }
     }
 
     pub(crate) fn trust_until(&self, uptime: Duration) {
         self.trusted_until.store(uptime.as_millis() as u64, Relaxed);
+        self.confirmed.notify_waiters();
+    }
+
+    /// Ends when the trust is next renewed.
+    pub(crate) fn confirmation(&self) -> OwnedNotified {
+        Arc::clone(&self.confirmed).notified_owned()
     }
 
     /// Whoever forwards bytes asks this, because after a pause of the process the timers may come too late.

@@ -10,14 +10,24 @@
 
 // Each module uses only modules above it.
 mod path;
+mod rules;
 mod route;
 mod table;
+mod written;
+mod values;
 mod parse;
+mod review;
 mod stored;
+mod certificates;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod internal;
 
-pub use parse::{MAX_ROUTES, MAX_TEXT_BYTES, POLICIES, TableError};
-pub use route::{Backend, HashKey, Redirect, Route, Target, cookie_name, host_and_port};
+pub use parse::{MAX_ROUTES, MAX_TEXT_BYTES, TableError};
+pub use review::Review;
+pub use route::{Backend, ForwardAuth, HashKey, Redirect, Route, Target, cookie_name, host_and_port};
+pub use rules::{ErrorPages, FailureStatuses, Page, RateLimit, TargetTls, network};
 pub use stored::{DIRECTORY, from_stored, to_stored};
 pub use table::{Found, Miss, Table};
+pub use values::POLICIES;

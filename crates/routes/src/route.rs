@@ -1,12 +1,17 @@
 //! One route.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::uri::Authority;
+use http::uri::{Authority, PathAndQuery};
 use http::{HeaderName, HeaderValue, StatusCode};
+use ipnet::IpNet;
+
+use crate::rules::{ErrorPages, FailureStatuses, Page, RateLimit, TargetTls};
 
 /// Which requests a route matches, and what happens to them. A missing option means the proxy's own setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,17 +21,27 @@ pub struct Route {
     pub name: Arc<str>,
     /// The line at which it begins.
     pub line: usize,
-    /// In lower case. It may begin with `*.`, and is empty for all hosts.
+    /// Whether it is for the TCP connections of the listener with its name. It then matches no request.
+    pub is_tcp: bool,
+    /// The first of its hosts.
     pub host: String,
-    /// The prefix of the path, without a slash at its end.
+    /// In lower case. One may begin with `*.`, and is empty for all hosts.
+    pub hosts: Vec<String>,
+    /// The prefix of the path, without a slash at its end, or the exact path. It is empty for `/`.
     pub path: String,
-    /// Where requests go. It is empty for a redirect.
+    /// Whether it matches only this path, and nothing below it.
+    pub is_exact: bool,
+    /// Where requests go. It is empty if the proxy responds by itself.
     pub to: Vec<Target>,
     /// The response, if the proxy redirects.
     pub redirect: Option<Redirect>,
+    /// The response, if it is a fixed one.
+    pub respond: Option<Page>,
     /// Whether the prefix is removed from the path.
     pub strip_prefix: bool,
-    /// Headers that are set in requests. An empty value removes the header.
+    /// What takes the place of the removed prefix.
+    pub new_prefix: String,
+    /// Headers that are set in requests, including those of the whole table. An empty value removes the header.
     pub request_headers: Vec<(HeaderName, HeaderValue)>,
     /// The same for responses.
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
@@ -42,6 +57,42 @@ pub struct Route {
     pub try_timeout: Option<Duration>,
     /// The timeout for an idle body or tunnel.
     pub stream_timeout: Option<Duration>,
+    /// The responses that count as a failure of an instance.
+    pub failure_statuses: Option<FailureStatuses>,
+    /// Whether a critical instance loses its connections, and gets no new ones.
+    pub close_on_down: Option<bool>,
+    /// Whether plain HTTP is served, although the proxy could redirect it to HTTPS.
+    pub allow_http: bool,
+    /// Whether its hosts need no certificate by ACME.
+    pub skips_acme: bool,
+    /// Whether responses are compressed for clients that accept it.
+    pub compress: bool,
+    /// The pages for the proxy's own errors.
+    pub error_pages: Arc<ErrorPages>,
+    /// The proxies in front, whose word on the client's address counts.
+    pub trusted_proxies: Arc<[IpNet]>,
+    /// If set, only clients in these networks are served.
+    pub allow: Option<Vec<IpNet>>,
+    /// Clients in these networks are refused.
+    pub deny: Vec<IpNet>,
+    /// The bcrypt hash of each user's password. If there are any, clients must sign in.
+    pub basic_auth: BTreeMap<String, String>,
+    /// The service that must approve each request.
+    pub forward_auth: Option<ForwardAuth>,
+    /// The limit for each client at each proxy.
+    pub rate_limit: Option<RateLimit>,
+}
+
+/// A service that approves or refuses requests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ForwardAuth {
+    /// Its instances.
+    pub target: Target,
+    /// The path and query at which it is asked.
+    pub path: PathAndQuery,
+    /// The headers of its approval that the request gets. Those that a client sends are removed.
+    pub copy_headers: Vec<HeaderName>,
 }
 
 /// A share of a route's requests.
@@ -52,6 +103,8 @@ pub struct Target {
     pub backend: Backend,
     /// Its share in proportion to the other targets.
     pub weight: u32,
+    /// `None` means the proxy's own setting.
+    pub tls: Option<Arc<TargetTls>>,
 }
 
 /// A set of instances.
@@ -110,8 +163,44 @@ impl Route {
     /// The path and query that an instance or a redirect gets. `rest` is what follows the prefix in `path`.
     pub fn forwarded_path(&self, path: &str, rest: &str, query: Option<&str>) -> String {
         let path = if self.strip_prefix { rest } else { path };
-        let (slash, mark) = (if path.is_empty() { "/" } else { "" }, if query.is_some() { "?" } else { "" });
-        [slash, path, mark, query.unwrap_or_default()].concat()
+        let prefix = match &*self.new_prefix {
+            "" if path.is_empty() => "/",
+            prefix if path.is_empty() => prefix,
+            prefix => prefix.trim_end_matches('/'),
+        };
+        [prefix, path, if query.is_some() { "?" } else { "" }, query.unwrap_or_default()].concat()
+    }
+
+    /// The reverse: the path and query by which a client reaches what an instance calls `inner`. `None` if they are the same, or if
+    /// the instance has already added the prefix.
+    pub fn outer_path(&self, inner: &str) -> Option<String> {
+        let below = |prefix: &str| {
+            inner
+                .strip_prefix(prefix.trim_end_matches('/'))
+                .filter(|rest| rest.is_empty() || rest.starts_with(['/', '?', '#']))
+        };
+        let has_prefix = !self.path.is_empty() && self.new_prefix.is_empty() && below(&self.path).is_some();
+        let rest = below(&self.new_prefix).filter(|_| self.strip_prefix && !self.is_exact && !has_prefix)?;
+        // Browsers take what follows two slashes for a host.
+        Some(format!("/{}", [&self.path, rest].concat().trim_start_matches(['/', '\\'])))
+    }
+
+    /// The keys by which it may refuse a client.
+    pub fn guards(&self) -> Vec<&'static str> {
+        let all = [
+            ("allow", self.allow.is_some()),
+            ("deny", !self.deny.is_empty()),
+            ("rate_limit", self.rate_limit.is_some()),
+            ("basic_auth", !self.basic_auth.is_empty()),
+            ("forward_auth", self.forward_auth.is_some()),
+        ];
+        all.into_iter().filter_map(|(key, is_set)| is_set.then_some(key)).collect()
+    }
+
+    /// Whether `allow` and `deny` let this client in.
+    pub fn admits(&self, client: IpAddr) -> bool {
+        let contains = |networks: &Vec<IpNet>| networks.iter().any(|it| it.contains(&client.to_canonical()));
+        self.allow.as_ref().is_none_or(contains) && !contains(&self.deny)
     }
 }
 

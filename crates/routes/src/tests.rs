@@ -99,3 +99,126 @@ fn ten_thousand_routes_fit_into_a_file_and_too_many_are_refused() {
     let error = Table::parse(&"[[route]]\n".repeat(MAX_ROUTES + 1)).unwrap_err();
     assert!(error.to_string().contains("at most 20000"), "{error}");
 }
+
+fn route(keys: &str) -> String {
+    format!("[[route]]\nto = [{{ service = 's' }}]\n{keys}\n")
+}
+
+#[test]
+fn an_exact_path_wins_and_each_host_of_a_list_matches() {
+    let keys = [
+        "host = ['a', '*.b']",
+        "host = 'a'\nexact_path = '/x'",
+        "host = 'a'\nexact_path = '/'",
+        "host = 'a'\npath = '/x'",
+    ];
+    let table = Table::parse(&keys.map(route).concat()).unwrap();
+    for (host, path, expected) in [
+        ("a", "/x", "a=/x"),
+        ("a", "/x/", "a/x"),
+        ("a", "/x/y", "a/x"),
+        ("a", "/", "a=/"),
+        ("a", "/y", "a"),
+        ("c.b", "/x", "a"),
+    ] {
+        assert_eq!(name_of(&table, host, path).as_deref(), Ok(expected), "{host}{path}");
+    }
+    assert_eq!(name_of(&table, "a", "/x;y"), Err(Miss::Ambiguous));
+    assert_eq!(name_of(&table, "c.b", "/.%2Fa.txt").as_deref(), Ok("a"), "this host has no other route");
+    assert_eq!(name_of(&table, "a", "/.%2Fa.txt"), Err(Miss::Dots));
+    let repeated = Table::parse(&["host = ['a', 'b']", "host = ['c', 'b']"].map(route).concat()).unwrap_err();
+    assert!(repeated.problem.contains("line 1 has the same host"), "{repeated}");
+}
+
+#[test]
+fn a_prefix_is_replaced_and_comes_back_in_a_location() {
+    for (keys, path, inner, location, outer) in [
+        ("path = '/prom'\nstrip_prefix = true", "/prom", "/", "/graph?a", Some("/prom/graph?a")),
+        ("path = '/prom'\nstrip_prefix = true", "/prom/x", "/x", "/prom/graph", None),
+        ("path = '/api'\nreplace_prefix = '/api/v2/'", "/api/x", "/api/v2/x", "/api/v2/y", Some("/api/y")),
+        ("replace_prefix = '/app'", "/x", "/app/x", "/app//other.example", Some("/other.example")),
+        ("replace_prefix = '/app'", "/", "/app/", "/apple", None),
+        ("exact_path = '/'\nreplace_prefix = '/index.html'", "/", "/index.html", "/index.html", None),
+    ] {
+        let table = Table::parse(&route(keys)).unwrap();
+        let (route, rest) = (&table.routes()[0], table.find("h", path).unwrap().rest);
+        assert_eq!(
+            (&*route.forwarded_path(path, rest, None), route.outer_path(location).as_deref()),
+            (inner, outer),
+            "{keys}"
+        );
+    }
+    assert_eq!(
+        Table::parse(&route("replace_prefix = '/app'")).unwrap().find("h", "/..%2Fx"),
+        Err(Miss::Dots)
+    );
+}
+
+#[test]
+fn the_new_keys_name_their_mistakes() {
+    for (wrong, problem) in [
+        ("host = []", "empty list"),
+        ("host = 5", "a text in quotes, or a list"),
+        ("redirect_status = '301'", "a status such as 404, without quotes"),
+        ("compress = 'on'", "true or false"),
+        ("allow = ['10.0.0.0/33']", "not a network"),
+        ("rate_limit = '10'", "not a rate"),
+        ("basic_auth = ['a:$apr1$x$y']", "htpasswd -nB"),
+        ("basic_auth = []", "at least one user"),
+        ("failure_statuses = [404]", "from 500 to 599"),
+        ("error_pages = { 503 = '/50x.html' }", "the name of a file"),
+        ("respond = { status = 200 }", "either"),
+        ("[[tcp]]\nname = 'db'\nto = [{ address = 'a:1', tls_name = 'a' }]", "need tls = true"),
+        (
+            "[[tcp]]\nname = 'db'\nto = [{ address = 'a:1', tls = true, tls_ca = 'ca.pem' }]",
+            "the text of a PEM file",
+        ),
+        ("[[tcp]]\nname = 'db'\nhost = 'a'\nto = [{ address = 'a:1' }]", "unknown field `host`"),
+    ] {
+        let error = Table::parse(&route(wrong)).unwrap_err();
+        assert!(error.line.is_some() && error.problem.contains(problem), "{wrong}: {error}");
+    }
+}
+
+#[test]
+fn the_syntax_of_other_proxies_is_refused_in_a_new_table_and_loads_in_a_stored_one() {
+    let header = |value: &str| route(&format!("request_headers = {{ x = '{value}' }}"));
+    let foreign = [
+        "$remote_addr",
+        "https://$host/",
+        "{remote_host}",
+        "{http.request.host}",
+        "%[src]",
+        "%DOWNSTREAM_REMOTE_ADDRESS%",
+    ];
+    let others = [
+        route("path = '/(api|feeds)'"),
+        route("path = '/users/{id}'"),
+        "[[route]]\npath = '/a'\nredirect = '/a/'".into(),
+    ];
+    for text in foreign
+        .map(header)
+        .into_iter()
+        .chain(others)
+        .chain(["[[route]]\nredirect = 'https://$host$request_uri'".into()])
+    {
+        assert!(Table::parse(&text).is_ok() && Table::review(&text).is_err(), "{text}");
+    }
+    for value in ["{\"max_age\":1}", "Bearer a$b", "50%", "a%2F_B%20"] {
+        assert!(!Table::review(&header(value)).unwrap().needs_new_proxies, "{value}");
+    }
+    for text in [
+        header("{client}"),
+        route("host = ['a']"),
+        route("compress = false"),
+        "[[route]]\nexact_path = '/a'\nredirect = '/a/'".into(),
+    ] {
+        assert!(Table::review(&text).unwrap().needs_new_proxies, "{text}");
+    }
+    let circle = Table::review("[[route]]\nhost = 'a.example'\nredirect = 'https://{host}{path}'").unwrap();
+    assert!(circle.warnings[0].problem.contains("redirects to itself"));
+    let hidden =
+        Table::review(&["path = '/.well-known/acme-challenge'", "host = 'shop.example'"].map(route).concat())
+            .unwrap();
+    assert!(hidden.warnings[0].problem.contains("does not apply to shop.example"));
+}

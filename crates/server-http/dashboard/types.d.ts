@@ -138,10 +138,21 @@ export interface Service {
 
 export interface Route {
   name: string;
-  host: string;
+  hosts: string[];
   path: string;
+  exact: boolean;
+  guards: string[];
   redirect: string | null;
+  respond: number | null;
   to: { description: string; service: string | null; weight: number; serving: string[] }[];
+}
+
+export interface Certificate {
+  name: string;
+  state: string;
+  expires: number | null;
+  next_order: number | null;
+  error: string | null;
 }
 
 export interface Instance {
@@ -203,7 +214,7 @@ export interface Answers {
   services: { services: Service[] };
   "services/": { instances: Instance[]; unchecked?: boolean };
   routes: { tables: string[] };
-  "routes/": { error: string | null; count: number; routes: Route[] };
+  "routes/": { error: string | null; count: number; routes: Route[]; certificates: Certificate[] };
   keyspace: {
     revision: number;
     compacted: number;

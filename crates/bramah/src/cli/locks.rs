@@ -244,7 +244,7 @@ pub struct TreeArgs {
 /// `bramah token …`.
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
-    /// Create a token key for a cell; every replica needs this file as `token_key_file`
+    /// Create a token key for a cell; every replica needs this file as `token_key_file`. Proxies need another one for --acme-key-file
     Key {
         /// The file to create; it must not exist
         #[arg(value_parser = parse_path())]

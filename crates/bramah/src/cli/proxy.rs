@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_proxy::routes::{HashKey, cookie_name};
+use bramah_proxy::routes::{FailureStatuses, HashKey, cookie_name, network};
 use bramah_proxy::{HashBy, IpNet, PolicyKind, ProxyProtocol};
 use clap::{ArgGroup, Args, ValueEnum};
 
@@ -15,7 +15,13 @@ use super::routes::parse_table_name;
 use crate::input;
 
 /// The flags that would mean nothing with `--cell`.
-const NOT_FOR_A_CELL: [&str; 34] = [
+const NOT_FOR_A_CELL: [&str; 40] = [
+    "listen_tls",
+    "listen_tcp",
+    "allow_http",
+    "acme_key_file",
+    "failure_statuses",
+    "title_case_headers",
     "routes",
     "leader",
     "strict",
@@ -56,9 +62,19 @@ const NOT_FOR_A_CELL: [&str; 34] = [
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("from_cell").args(["routes", "service", "leader"]).conflicts_with("to"))]
 pub struct ProxyArgs {
-    /// Address to listen on for clients
-    #[arg(long, default_value = "127.0.0.1:8080", value_name = "IP:PORT", value_parser = input::socket_address)]
-    pub listen: SocketAddr,
+    /// Address to listen on for clients; may be repeated. It speaks TLS if there are certificates and no --listen-tls
+    /// [default: 127.0.0.1:8080, unless another address is given]
+    #[arg(long, value_name = "IP:PORT", value_delimiter = ',', value_parser = input::socket_address)]
+    pub listen: Vec<SocketAddr>,
+    /// Address to listen on with TLS; may be repeated. Plain HTTP at --listen is then redirected here
+    #[arg(long, value_name = "IP:PORT", value_delimiter = ',', value_parser = input::socket_address)]
+    pub listen_tls: Vec<SocketAddr>,
+    /// Address to listen on for the [[tcp]] route with this name, such as db=0.0.0.0:5432; may be repeated
+    #[arg(long, requires = "routes", value_name = "NAME=IP:PORT", value_delimiter = ',', value_parser = parse_tcp_listener)]
+    pub listen_tcp: Vec<(Arc<str>, SocketAddr)>,
+    /// With --listen-tls: also serve plain HTTP, instead of redirecting it
+    #[arg(long, requires = "listen_tls")]
+    pub allow_http: bool,
     /// Send requests where this route table says, and track its changes; see `bramah route`
     #[arg(long, value_name = "TABLE", value_parser = parse_table_name)]
     pub routes: Option<String>,
@@ -100,16 +116,23 @@ pub struct ProxyArgs {
     /// Keep each client at one instance with a cookie of this name, which the proxy sets
     #[arg(long, value_name = "NAME", value_parser = cookie_name)]
     pub affinity_cookie: Option<Arc<str>>,
-    /// Close the connections and requests of an instance when it is removed or becomes critical
+    /// Close the connections and requests of an instance when it is removed or becomes critical, and give a critical one no new ones
     #[arg(long)]
     pub close_on_down: bool,
+    /// The statuses that count as a failure of an instance, or none [default: 502,503,504 with a cookie, a hash key or
+    /// several targets; otherwise all from 500 on but 501]
+    #[arg(long, value_name = "STATUS,…", value_parser = parse_failure_statuses)]
+    pub failure_statuses: Option<FailureStatuses>,
+    /// Spell HTTP/1 headers like Content-Type, for programs that do not accept lower case
+    #[arg(long)]
+    pub title_case_headers: bool,
     /// Append a line of JSON for each request or TCP connection to this file, or with -, to standard output; SIGHUP reopens it
     #[arg(long, value_name = "FILE", value_parser = parse_path())]
     pub access_log: Option<PathBuf>,
     /// Require a header of the PROXY protocol from these addresses or networks, and take the client's address from it
     #[arg(long, value_name = "NETWORK,…", value_delimiter = ',', value_parser = parse_network)]
     pub proxy_protocol_from: Vec<IpNet>,
-    /// With --mode tcp: begin each connection to an instance with a header of this version of the PROXY protocol
+    /// With --mode tcp or --listen-tcp: begin each connection to an instance with a header of this version of the PROXY protocol
     #[arg(long, value_name = "1|2", num_args = 0..=1, default_missing_value = "2", value_parser = parse_proxy_protocol)]
     pub send_proxy_protocol: Option<ProxyProtocol>,
     /// Number of threads [default: one per core]
@@ -148,6 +171,14 @@ pub struct ProxyArgs {
     pub exit_with_parent: Option<u32>,
 }
 
+impl ProxyArgs {
+    /// The addresses of `--listen`, or its default.
+    pub fn listen(&self) -> Vec<SocketAddr> {
+        let has_none = self.listen.is_empty() && self.listen_tls.is_empty() && self.listen_tcp.is_empty();
+        if has_none { vec![([127, 0, 0, 1], 8080).into()] } else { self.listen.clone() }
+    }
+}
+
 /// TLS with clients and with instances.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "TLS")]
@@ -162,6 +193,20 @@ pub struct ProxyTls {
     /// file or in NAME.key
     #[arg(long, value_name = "FOLDER", value_parser = parse_path())]
     pub tls_certs: Option<PathBuf>,
+    /// Order certificates for the hosts of the route table, with an account for this email address. This agrees to the authority's
+    /// terms of service
+    #[arg(long, requires_all = ["acme_key_file", "listen_tls"], value_name = "EMAIL", value_parser = parse_email)]
+    pub acme: Option<String>,
+    /// Present the certificates that the cell has for the route table. This file, from `bramah token key`, encrypts their private
+    /// keys; all proxies of the table need the same one
+    #[arg(long, requires = "routes", value_name = "FILE", value_parser = parse_path())]
+    pub acme_key_file: Option<PathBuf>,
+    /// URL of the authority's directory [default: that of Let's Encrypt]
+    #[arg(long, requires = "acme", value_name = "URL", value_parser = parse_directory)]
+    pub acme_directory: Option<String>,
+    /// PEM file with the root certificates for that URL [default: the system's]
+    #[arg(long, requires = "acme", value_name = "FILE", value_parser = parse_path())]
+    pub acme_ca_file: Option<PathBuf>,
     /// PEM file with authorities; clients must present a certificate from one of them
     #[arg(long, value_name = "FILE", value_parser = parse_path())]
     pub tls_client_ca: Option<PathBuf>,
@@ -201,7 +246,7 @@ pub struct ProxyLimits {
     /// Maximum number of headers in a request
     #[arg(long, default_value_t = 100, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pub max_headers: u16,
-    /// Maximum request body size in bytes, except for gRPC
+    /// Maximum request body size in bytes, except for gRPC; 0: no limit
     #[arg(long, default_value = "1GiB", value_name = "BYTES", value_parser = input::bytes)]
     pub max_body: u64,
     /// Timeout from the first byte of a request to the end of its head
@@ -216,9 +261,9 @@ pub struct ProxyLimits {
     /// Timeout per attempt for a retryable request [default: the value of --request-timeout]
     #[arg(long, value_name = "DURATION", value_parser = parse_time)]
     pub try_timeout: Option<Duration>,
-    /// Idle timeout for bodies, tunnels and UDP flows
-    #[arg(long, default_value = "300s", value_name = "DURATION", value_parser = parse_time)]
-    pub stream_timeout: Duration,
+    /// Idle timeout for bodies, tunnels and UDP flows [default: 300s, and none for TCP connections]
+    #[arg(long, value_name = "DURATION", value_parser = parse_time)]
+    pub stream_timeout: Option<Duration>,
     /// Timeout for connecting to an instance
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = parse_time)]
     pub connect_timeout: Duration,
@@ -319,9 +364,38 @@ fn parse_hash_by(text: &str) -> Result<HashBy, String> {
 }
 
 fn parse_network(text: &str) -> Result<IpNet, String> {
-    let text = input::bare(text);
-    let network = text.parse().or_else(|_| text.parse::<std::net::IpAddr>().map(IpNet::from));
-    network.map_err(|_| "write an IP address, or a network such as 10.0.0.0/8".into())
+    network(input::bare(text))
+}
+
+fn parse_tcp_listener(text: &str) -> Result<(Arc<str>, SocketAddr), String> {
+    let split = input::bare(text).rsplit_once('=').filter(|(name, _)| !name.trim().is_empty());
+    let (name, address) =
+        split.ok_or("write the name of a [[tcp]] route and an address, such as db=0.0.0.0:5432")?;
+    Ok((name.trim().into(), input::socket_address(address)?))
+}
+
+fn parse_failure_statuses(text: &str) -> Result<FailureStatuses, String> {
+    let items = input::items(text).into_iter().filter(|item| !item.eq_ignore_ascii_case("none"));
+    let statuses: Result<Vec<u16>, _> = items.map(|item| item.parse()).collect();
+    FailureStatuses::of(statuses.map_err(|_| "write statuses such as 500,502,503,504, or none")?)
+}
+
+fn parse_email(text: &str) -> Result<String, String> {
+    let address = input::bare(text).trim_start_matches("mailto:");
+    let has_parts =
+        address.split_once('@').is_some_and(|(user, domain)| !user.is_empty() && domain.contains('.'));
+    let is_plain = address.bytes().all(|it| it.is_ascii_graphic() && !b"<>,?".contains(&it));
+    (has_parts && is_plain)
+        .then(|| address.to_owned())
+        .ok_or_else(|| "write one email address, such as ops@shop.example".into())
+}
+
+fn parse_directory(text: &str) -> Result<String, String> {
+    let url = input::bare(text);
+    let is_valid = url.starts_with("https://") && !url.contains(char::is_whitespace);
+    is_valid
+        .then(|| url.to_owned())
+        .ok_or_else(|| "write a URL with https://, such as https://ca.example/directory".into())
 }
 
 fn parse_proxy_protocol(text: &str) -> Result<ProxyProtocol, String> {

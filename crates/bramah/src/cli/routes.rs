@@ -43,6 +43,9 @@ pub enum RouteCommand {
         #[arg(value_parser = parse_table_name)]
         table: String,
     },
+    /// List or store the certificates that the proxies of a table share
+    #[command(subcommand, visible_alias = "certs")]
+    Cert(RouteCertCommand),
     /// Delete a table; running proxies keep its routes
     #[command(visible_alias = "rm")]
     Remove {
@@ -50,6 +53,60 @@ pub enum RouteCommand {
         #[arg(value_parser = parse_table_name)]
         table: String,
     },
+}
+
+/// `bramah route cert …`.
+#[derive(Debug, Subcommand)]
+pub enum RouteCertCommand {
+    /// List each certificate with its expiry and last error
+    #[command(visible_alias = "ls")]
+    List {
+        /// The name of the table
+        #[arg(value_parser = parse_table_name)]
+        table: String,
+    },
+    /// Store a certificate from elsewhere, such as a wildcard; it replaces the one with the same first name
+    Put {
+        /// The name of the table
+        #[arg(value_parser = parse_table_name)]
+        table: String,
+        /// PEM file with the certificate, followed by its intermediate certificates
+        #[arg(long, value_name = "FILE", value_parser = parse_path())]
+        tls_cert: PathBuf,
+        /// PEM file with its private key [default: the file of --tls-cert]
+        #[arg(long, value_name = "FILE", value_parser = parse_path())]
+        tls_key: Option<PathBuf>,
+        /// The key file of the proxies
+        #[arg(long, value_name = "FILE", value_parser = parse_path())]
+        acme_key_file: PathBuf,
+    },
+    /// Try a failed order again now, after you have removed its cause
+    Retry {
+        /// The name of the table
+        #[arg(value_parser = parse_table_name)]
+        table: String,
+        /// The host
+        #[arg(value_parser = parse_certificate_name)]
+        name: String,
+    },
+    /// Stop presenting a certificate; a host of the table then gets a new one by ACME
+    #[command(visible_alias = "rm")]
+    Remove {
+        /// The name of the table
+        #[arg(value_parser = parse_table_name)]
+        table: String,
+        /// Its name in the list
+        #[arg(value_parser = parse_certificate_name)]
+        name: String,
+    },
+}
+
+fn parse_certificate_name(text: &str) -> Result<String, String> {
+    let name = input::bare(text).trim_end_matches('.').to_ascii_lowercase();
+    let is_valid = !name.is_empty() && !name.starts_with('.') && !name.contains(['/', ':', '@']);
+    is_valid
+        .then_some(name)
+        .ok_or_else(|| "write a name such as shop.example, as `bramah route cert list` shows it".into())
 }
 
 pub(super) fn parse_table_name(text: &str) -> Result<String, String> {

@@ -12,7 +12,10 @@ use crate::output::{Failure, Printer};
 /// Runs the proxy, and returns once it has stopped.
 pub(super) async fn run(shared: &Shared, args: &ProxyArgs, mut signals: Signals) -> Result<(), Failure> {
     raise_open_files_limit();
-    let mut config = CellProxyConfig::new(args.listen.to_string(), shared.addresses.clone());
+    let [listen] = args.listen()[..] else {
+        return Err(Failure::usage("a proxy for a cell has one --listen"));
+    };
+    let mut config = CellProxyConfig::new(listen.to_string(), shared.addresses.clone());
     config.cell =
         shared.expect_cell.as_deref().map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned);
     config.max_connections = args.limits.max_connections;

@@ -13,6 +13,7 @@ pub mod server;
 pub mod cert;
 pub mod dev;
 mod cell_proxy;
+mod route_certificates;
 pub mod proxy;
 mod progress;
 mod large_tree;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bramah_client::discovery::{Registered, Snapshot};
 use bramah_proxy::{
-    Chosen, Followed, HashBy, Limits, Mode, Options, PolicyKind, Proxy, Retries, Settings, Source,
-    SourceError, SourceOptions, StartError, Stopped, Times, TlsSettings, UpstreamHttp, UpstreamTlsSettings,
-    Wanted,
+    Acme, Chosen, Followed, HashBy, Limits, Listener, Mode, Options, PolicyKind, Proxy, Retries, Settings,
+    Source, SourceError, SourceOptions, StartError, Stopped, Times, TlsSettings, UpstreamHttp,
+    UpstreamTlsSettings, Wanted,
 };
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use bramah_server::dns;
 
 use super::connect::long_builder;
+use super::route_certificates::store_key;
 use super::server::{Signals, exit_with_parent, raise_open_files_limit};
 use super::service_manager;
 use crate::cli::{LogArgs, LogFormatName, ProxyArgs, ProxyHttp, ProxyMode, Shared};
@@ -29,7 +30,7 @@ pub async fn run(shared: &Shared, args: ProxyArgs) -> Result<(), Failure> {
     if let Some(parent) = args.exit_with_parent {
         exit_with_parent(parent)?;
     }
-    log::start(&args.log.log_level, log_format(&args.log, args.listen))?;
+    log::start(&args.log.log_level, log_format(&args.log, listeners(&args)[0].address()))?;
     let mut signals = Signals::install()?;
     if args.cell {
         return super::cell_proxy::run(shared, &args, signals).await;
@@ -89,9 +90,17 @@ fn announce(
     dns: Option<&dns::Server>,
 ) -> Result<(), Failure> {
     let (count, routes, admin) = (source.instances(), source.routes(), proxy.admin_address());
+    let described = |listener: &Listener| match listener {
+        Listener::Tls(address) => (format!("{address} (TLS)"), json!({ "address": address, "tls": true })),
+        Listener::Tcp(address, route) => {
+            (format!("{address} ({route})"), json!({ "address": address, "route": route }))
+        }
+        other => (other.address().to_string(), json!({ "address": other.address() })),
+    };
+    let (addresses, listeners): (Vec<_>, Vec<_>) = proxy.listeners().iter().map(described).unzip();
     let text = format!(
         "The proxy is running on {} for {}{}{}.",
-        proxy.address(),
+        if addresses.len() == 1 { proxy.address().to_string() } else { addresses.join(", ") },
         routes.map_or_else(String::new, |routes| with_noun(routes as u64, "route") + " with "),
         with_noun(count as u64, "instance"),
         admin.map_or_else(String::new, |admin| format!("; metrics are at http://{admin}/metrics")),
@@ -99,13 +108,18 @@ fn announce(
     let dns = dns.and_then(|dns| dns.addresses().first());
     let answer = json!({
         "listen": proxy.address(), "admin": admin, "dns": dns, "instances": count, "routes": routes,
-        "stale_seconds": source.stale_seconds(),
+        "stale_seconds": source.stale_seconds(), "listeners": listeners,
     });
     Printer { json: shared.is_json() }.answer(text, answer)
 }
 
 /// Released versions accept these combinations, so they cannot be errors.
 fn warn_of_idle_flags(args: &ProxyArgs) {
+    if args.tls.acme.is_some() && args.listen.is_empty() {
+        tracing::warn!(
+            "the authority validates hosts over plain HTTP at port 80, so some proxy of the table needs --listen"
+        );
+    }
     match (PolicyKind::from(args.policy).hashes(), &args.hash_by) {
         (false, Some(_)) => {
             tracing::warn!("--hash-by has no effect without a policy that hashes, such as --policy maglev")
@@ -232,11 +246,31 @@ async fn source(shared: &Shared, args: &ProxyArgs) -> Result<(Source, Option<Fol
     let mut options = SourceOptions::default();
     (options.state, options.strict, options.all_services) =
         (args.state.clone(), args.strict, args.dns_listen.is_some());
+    options.store_key = args.tls.acme_key_file.as_deref().map(store_key).transpose()?;
+    options.acme = args.tls.acme.as_deref().map(Acme::new);
+    if let Some(acme) = &mut options.acme {
+        acme.directory = args.tls.acme_directory.clone().unwrap_or(acme.directory.clone());
+        acme.roots.clone_from(&args.tls.acme_ca_file);
+    }
     match Source::of_cell(long_builder(shared, &format!("bramah proxy {flag}")), wanted, options).await {
         Ok(source) => Ok((source, None)),
         Err(SourceError::Cell(error)) => Err(error.into()),
         Err(error) => Err(Failure::refused(error.to_string())),
     }
+}
+
+/// There is at least one.
+fn listeners(args: &ProxyArgs) -> Vec<Listener> {
+    let has_certificates =
+        args.tls.tls_cert.is_some() || args.tls.tls_certs.is_some() || args.tls.acme_key_file.is_some();
+    let first = if has_certificates && args.listen_tls.is_empty() { Listener::Tls } else { Listener::Plain };
+    let tcp = args.listen_tcp.iter().map(|(route, address)| Listener::Tcp(*address, Arc::clone(route)));
+    args.listen()
+        .into_iter()
+        .map(first)
+        .chain(args.listen_tls.iter().copied().map(Listener::Tls))
+        .chain(tcp)
+        .collect()
 }
 
 fn options(args: &ProxyArgs) -> Options {
@@ -245,6 +279,11 @@ fn options(args: &ProxyArgs) -> Options {
         certificates: own,
     };
     let mut options = Options::default();
+    options.listeners = listeners(args);
+    options.allow_http = args.allow_http;
+    options.keep_quiet_tcp = args.limits.stream_timeout.is_none();
+    options.failure_statuses = args.failure_statuses;
+    options.title_case_headers = args.title_case_headers;
     options.certificates.clone_from(&args.tls.tls_certs);
     options.client_roots.clone_from(&args.tls.tls_client_ca);
     options.upstream_certificate = args.tls.upstream_cert.clone().map(with_key);
@@ -261,7 +300,6 @@ fn settings(args: ProxyArgs) -> Settings {
     let limits = args.limits;
     let tls = args.tls;
     Settings {
-        listen: args.listen,
         mode: match args.mode {
             ProxyMode::Http => Mode::Http,
             ProxyMode::Tcp => Mode::Tcp,
@@ -286,7 +324,7 @@ fn settings(args: ProxyArgs) -> Settings {
             requests: limits.max_requests,
             head_bytes: limits.max_head as usize,
             headers: usize::from(limits.max_headers),
-            body_bytes: limits.max_body,
+            body_bytes: if limits.max_body == 0 { u64::MAX } else { limits.max_body },
             streams: limits.max_streams,
             ..Limits::default()
         },
@@ -295,7 +333,7 @@ fn settings(args: ProxyArgs) -> Settings {
             idle: limits.idle_timeout,
             request: limits.request_timeout,
             each_try: limits.try_timeout,
-            stream_idle: limits.stream_timeout,
+            stream_idle: limits.stream_timeout.unwrap_or(Times::default().stream_idle),
             connect: limits.connect_timeout,
             upstream_idle: limits.upstream_idle_timeout,
         },

@@ -9,6 +9,7 @@ use bramah_proxy::routes::{Backend, DIRECTORY, MAX_TEXT_BYTES, Table, TableError
 use serde_json::{Value, json};
 
 use super::connect::client;
+use super::route_certificates;
 use crate::cli::{RouteCommand, Shared};
 use crate::input;
 use crate::numbers::with_noun;
@@ -51,6 +52,9 @@ pub async fn run(shared: &Shared, command: RouteCommand) -> Result<(), Failure> 
             let text = with_client(shared, async |client| text_of(client, &table).await).await?;
             (text.trim_end().to_owned(), json!({ "table": table, "text": text }))
         }
+        RouteCommand::Cert(command) => {
+            with_client(shared, async |client| route_certificates::run(client, command).await).await?
+        }
         RouteCommand::Remove { table } => {
             with_client(shared, async |client| Ok(client.delete(format!("{DIRECTORY}/{table}")).await?))
                 .await?;
@@ -90,7 +94,12 @@ fn read(file: &Path) -> Result<(Table, Vec<u8>), Failure> {
         let unusual = error.line.and_then(|line| Some((line, input::not_toml(text.lines().nth(line - 1)?)?)));
         wrong(unusual.map_or_else(|| error.to_string(), |(line, problem)| format!("line {line}: {problem}")))
     };
-    Ok((Table::parse(&text).map_err(explained)?, to_stored(&text).map_err(explained)?))
+    let review = Table::review(&text).map_err(explained)?;
+    review.warnings.iter().for_each(|warning| eprintln!("warning: {}: {warning}", file.display()));
+    if review.needs_new_proxies {
+        eprintln!("note: proxies of release 0.1.0 do not understand this table, so upgrade those first");
+    }
+    Ok((review.table, to_stored(&text).map_err(explained)?))
 }
 
 async fn apply(
@@ -181,11 +190,17 @@ async fn explain(client: &Client, name: &str, url: &str) -> Result<(String, Valu
     let sent = route.forwarded_path(path, found.rest, query);
     let location =
         route.redirect.as_ref().map(|redirect| (redirect.status.as_u16(), redirect.location(host, &sent)));
-    let outcome = location
-        .as_ref()
-        .map_or(format!("forwards {sent} to"), |(status, to)| format!("redirects with {status} to {to}"));
+    let respond = route.respond.as_ref().map(|page| page.status.as_u16());
+    let outcome = match (&location, respond) {
+        (Some((status, to)), _) => format!("redirects with {status} to {to}"),
+        (None, Some(status)) => format!("responds with {status}"),
+        (None, None) => format!("forwards {sent} to"),
+    };
     let (mut lines, mut targets) =
         (vec![format!("the route {} at line {} {outcome}", route.name, route.line)], Vec::new());
+    if !route.guards().is_empty() {
+        lines[0] = format!("after checking {}, {}", route.guards().join(" and "), lines[0]);
+    }
     let mut all = Vec::new();
     for target in &route.to {
         all.push((target, instances_now(client, &target.backend).await?));
@@ -212,6 +227,6 @@ async fn explain(client: &Client, name: &str, url: &str) -> Result<(String, Valu
     let redirect = location.map(|(status, location)| json!({ "status": status, "location": location }));
     Ok((
         lines.join("\n"),
-        json!({ "route": route.name, "line": route.line, "path": sent, "redirect": redirect, "to": targets }),
+        json!({ "route": route.name, "line": route.line, "path": sent, "redirect": redirect, "respond": respond, "guards": route.guards(), "to": targets }),
     ))
 }

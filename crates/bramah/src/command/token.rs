@@ -31,8 +31,10 @@ pub async fn run(shared: &Shared, command: TokenCommand) -> Result<(), Failure> 
     match command {
         TokenCommand::Key { file } => {
             make_key(&file)?;
-            let text =
-                format!("created the key {0}; set it as token_key_file on every replica", file.display());
+            let text = format!(
+                "created the key {0}; set it as token_key_file on every replica, or as --acme-key-file on every proxy",
+                file.display()
+            );
             printer.answer(text, json!({ "key_file": file }))
         }
         TokenCommand::Create { principal: Some(principal), key_file, valid, .. } => {

@@ -184,6 +184,12 @@ walk_sessions() {
 walk_proxy() {
     start_alone
     register_web
+    block toml-1 >routes.toml
+    # This network reaches no authority.
+    run sh-1
+    wait_until sh -c "curl --include --header 'Host: shop.example' http://10.0.0.1/a | grep https://shop.example/a"
+    stop_last
+    run sh-3
     run_commands console-1
     wait_until curl --fail http://127.0.0.1:8090/metrics
     stop_last
@@ -192,12 +198,12 @@ walk_proxy() {
         eval "$line"
         wait_until answers "$(grep -oP -- '-listen \K\S+' <<<"$line")"
         stop_last
-    done < <(block sh-1)
+    done < <(block sh-2)
 }
 
 walk_routes() {
     start_alone
-    block toml-1 >routes.toml
+    { block toml-1 && block toml-2 && block toml-3 && block toml-4; } >routes.toml
     run sh-1 >answer
     grep 'forwards /api/carts' answer
     wait_until sh -c "curl --include --header 'Host: www.shop.example' http://10.0.0.1:8080/a | grep https://shop.example/a"

@@ -27,6 +27,7 @@ mod server;
 mod routes;
 mod services;
 mod settings;
+mod site;
 mod snapshots;
 mod support;
 mod terminal;

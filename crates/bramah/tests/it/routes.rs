@@ -14,7 +14,7 @@ use crate::real::tool::left_out;
 use crate::support::{PATIENCE, ProcessCell, Replica, assert_fails, bramah, ports, stderr, stdout};
 
 /// A server that answers with its name, and the head of the request.
-fn server(name: &'static str) -> String {
+pub(crate) fn server(name: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port().to_string();
     std::thread::spawn(move || {
@@ -33,7 +33,7 @@ fn server(name: &'static str) -> String {
 }
 
 /// The whole answer. Further headers may follow the host.
-fn get(address: SocketAddr, host: &str, path: &str) -> String {
+pub(crate) fn get(address: SocketAddr, host: &str, path: &str) -> String {
     let (mut stream, mut answer) = (TcpStream::connect(address).unwrap(), String::new());
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     stream
@@ -55,14 +55,14 @@ fn register(cell: &ProcessCell, id: &'static str, more: &[&str]) {
     );
 }
 
-fn apply(cell: &ProcessCell, text: &str) -> std::process::Output {
+pub(crate) fn apply(cell: &ProcessCell, text: &str) -> std::process::Output {
     let file = cell.folder.path().join("routes.toml");
     std::fs::write(&file, text).unwrap();
     cell.run(&["route", "apply", "edge", file.to_str().unwrap()])
 }
 
 #[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
+pub(crate) fn assert_has(text: &str, parts: &[&str]) {
     assert!(parts.iter().all(|part| text.contains(part)), "{text}");
 }
 
@@ -386,4 +386,29 @@ fn a_proxy_is_stale_while_it_is_denied_its_election_and_then_finds_the_next_lead
     until(true, || ask().contains(" 503 "));
     let _second = elect(&cell, &server("second"));
     until(true, || ask().contains("second: ") && figures(&proxy)["stale_seconds"] == 0);
+}
+
+/// Guarantee F-7: the proxy hears nothing from the cell for longer than it trusts a term.
+#[test]
+fn a_strict_proxy_pauses_a_connection_while_the_cell_is_silent_and_then_resumes_it() {
+    let (cell, listener) = (ProcessCell::start(1), TcpListener::bind("127.0.0.1:0").unwrap());
+    let _leader = elect(&cell, &listener.local_addr().unwrap().port().to_string());
+    let relay = Proxy::start(&cell, &["--mode", "tcp", "--to", &cell.layout.addresses()]);
+    let flags = ["--mode", "tcp", "--leader", "/db", "--strict", "--admin", "127.0.0.1:0"];
+    let proxy = Proxy::start_at(&relay.address("listen").to_string(), &flags);
+    until(true, || get(proxy.address("admin"), "h", "/ready").contains(" 200 "));
+    let mut client = TcpStream::connect(proxy.address("listen")).unwrap();
+    let (mut primary, _) = listener.accept().unwrap();
+    kill_process(Pid::from_child(&relay.child), Signal::STOP).unwrap();
+    primary.set_read_timeout(Some(std::time::Duration::from_millis(300))).unwrap();
+    loop {
+        client.write_all(b"x").unwrap();
+        match primary.read(&mut [0]) {
+            Ok(count) => assert_eq!(count, 1, "the connection was closed"),
+            Err(_) => break,
+        }
+    }
+    kill_process(Pid::from_child(&relay.child), Signal::CONT).unwrap();
+    primary.set_read_timeout(Some(PATIENCE)).unwrap();
+    primary.read_exact(&mut [0]).expect("the byte that was held back");
 }

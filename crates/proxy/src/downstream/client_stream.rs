@@ -102,6 +102,7 @@ impl ClientStream {
             self.state.refuse_from(request, error);
         }
         self.state.within_head(validator.is_within_head());
+        self.state.set_received(validator.complete());
         if let Some(encoded) = validator.encoded(bytes) {
             buf.set_filled(before);
             let (now, later) = encoded.split_at(encoded.len().min(buf.remaining()));
@@ -116,6 +117,23 @@ impl ClientStream {
             && !self.state.is_tunnel()
             && self.prefix.is_empty()
             && self.validator.as_ref().is_some_and(|validator| validator.is_after(self.state.requests()))
+    }
+
+    /// Whether another parser can take over: the connection is open, and no request has begun.
+    pub(crate) fn is_between_requests(&self) -> bool {
+        self.closing.is_none()
+            && self.validator.as_ref().is_some_and(|validator| validator.is_after(self.state.requests()))
+    }
+
+    /// Ready once there is something to read, which may be the end.
+    pub(crate) fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.prefix.is_empty() && self.validated.is_empty() {
+            let mut room = [0; 2_048];
+            let mut read = ReadBuf::new(&mut room);
+            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut read))?;
+            self.prefix = read.filled().to_vec();
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Fails if the client is gone. A byte that it has sent in the meantime is kept for the next read.
@@ -184,7 +202,7 @@ impl AsyncRead for ClientStream {
 fn take(bytes: &mut Vec<u8>, buf: &mut ReadBuf<'_>) {
     let taken = bytes.len().min(buf.remaining());
     buf.put_slice(&bytes[..taken]);
-    bytes.drain(..taken);
+    *bytes = bytes.split_off(taken);
 }
 
 impl AsyncWrite for ClientStream {
@@ -237,6 +255,9 @@ impl AsyncWrite for ClientStream {
         if this.state.is_tunnel() {
             // The client may still send to the instance.
             return Pin::new(&mut this.stream).poll_shutdown(cx);
+        }
+        if this.state.begins_rest() && this.is_between_requests() {
+            return Poll::Ready(Ok(()));
         }
         if this.closing.is_none() {
             ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;

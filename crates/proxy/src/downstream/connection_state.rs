@@ -38,6 +38,14 @@ pub(crate) struct ConnectionState {
     stall_limit: AtomicU64,
     /// Whether it is a tunnel, which carries something other than HTTP and ends each direction separately.
     tunnel: AtomicBool,
+    /// Whether hyper serves it as HTTP/1, with buffers that an idle connection can do without.
+    has_buffers: AtomicBool,
+    /// Whether it gives them up right after the next answer, because its client does not seem to be busy.
+    rests_at_once: AtomicBool,
+    /// The number of complete requests that have come; `u64::MAX` before the first, and within one.
+    received: AtomicU64,
+    /// Whether hyper is being ended for that reason, and must leave the connection open.
+    begins_rest: AtomicBool,
     /// The worker found that a time limit was exceeded.
     due: AtomicBool,
     /// The proxy drains.
@@ -51,6 +59,8 @@ pub(crate) struct ConnectionState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
     Drain,
+    /// It is idle, and should give up its buffers.
+    Rest,
     Close(Overdue),
 }
 
@@ -119,6 +129,9 @@ struct Resets {
 const FREE_RESETS: u64 = 100;
 const RESET_WINDOW: Duration = Duration::from_secs(1);
 
+/// A client with shorter pauses is busy, and its connection keeps its buffers.
+const REST_AFTER: Duration = Duration::from_millis(500);
+
 impl ConnectionState {
     pub(crate) fn new(clock: Clock) -> Self {
         let now = clock.now().nanos().max(1);
@@ -137,6 +150,10 @@ impl ConnectionState {
             held: HeldAnswers::new(now),
             stall_limit: AtomicU64::new(0),
             tunnel: AtomicBool::new(false),
+            has_buffers: AtomicBool::new(false),
+            rests_at_once: AtomicBool::new(true),
+            received: AtomicU64::new(u64::MAX),
+            begins_rest: AtomicBool::new(false),
             due: AtomicBool::new(false),
             drains: AtomicBool::new(false),
             waker: AtomicWaker::new(),
@@ -146,7 +163,7 @@ impl ConnectionState {
 
     /// Wakes the connection's task if a time limit was exceeded.
     pub(crate) fn check(&self, times: &Times) {
-        if self.overdue(times).is_some() {
+        if self.overdue(times).is_some() || self.may_rest() {
             self.due.store(true, Relaxed);
             self.waker.wake();
         }
@@ -162,12 +179,52 @@ impl ConnectionState {
     pub(crate) fn poll_notice(&self, times: &Times, drains: bool, cx: &Context<'_>) -> Poll<Notice> {
         self.waker.register(cx.waker());
         // A flood must not go on until the next check. For the rest, bytes may have moved since the check.
-        if (self.is_flooded() || self.due.load(Relaxed) && self.due.swap(false, Relaxed))
-            && let Some(overdue) = self.overdue(times)
-        {
-            return Poll::Ready(Notice::Close(overdue));
+        if self.is_flooded() || self.due.load(Relaxed) && self.due.swap(false, Relaxed) {
+            match self.overdue(times) {
+                Some(overdue) => return Poll::Ready(Notice::Close(overdue)),
+                None if self.may_rest() => return Poll::Ready(Notice::Rest),
+                None => {}
+            }
+        }
+        if self.rests_at_once.load(Relaxed) && self.may_rest() {
+            return Poll::Ready(Notice::Rest);
         }
         if !drains && self.drains.load(Relaxed) { Poll::Ready(Notice::Drain) } else { Poll::Pending }
+    }
+
+    fn may_rest(&self) -> bool {
+        let is_busy = self.is_answering()
+            || self.blocked.load(Relaxed)
+            || self.received.load(Relaxed) != self.requests();
+        self.has_buffers.load(Relaxed)
+            && !(is_busy || self.is_tunnel() || self.drains.load(Relaxed))
+            && (self.rests_at_once.load(Relaxed) || self.has_paused())
+    }
+
+    /// Whether the last request ended a while ago.
+    pub(crate) fn has_paused(&self) -> bool {
+        self.clock.now().since(Time::from_nanos(self.idle_since.load(Relaxed))) >= REST_AFTER
+    }
+
+    pub(crate) fn set_rests_at_once(&self, at_once: bool) {
+        self.rests_at_once.store(at_once, Relaxed);
+    }
+
+    /// Records how many requests have come in full, unless another has begun.
+    pub(crate) fn set_received(&self, requests: Option<u64>) {
+        self.received.store(requests.unwrap_or(u64::MAX), Relaxed);
+    }
+
+    pub(crate) fn set_has_buffers(&self, has_buffers: bool) {
+        self.has_buffers.store(has_buffers, Relaxed);
+    }
+
+    pub(crate) fn set_begins_rest(&self, begins_rest: bool) {
+        self.begins_rest.store(begins_rest, Relaxed);
+    }
+
+    pub(crate) fn begins_rest(&self) -> bool {
+        self.begins_rest.load(Relaxed)
     }
 
     pub(crate) fn moved(&self) {

@@ -167,8 +167,13 @@ impl Validator {
 
     /// Whether exactly this many requests are complete, and no other has begun.
     pub(crate) fn is_after(&self, requests: u64) -> bool {
-        self.request == requests
-            && matches!(&self.state, State::Head(head) if head.bytes == 0 && self.partial.is_empty())
+        self.complete() == Some(requests)
+    }
+
+    /// How many requests are complete, unless another has begun.
+    pub(crate) fn complete(&self) -> Option<u64> {
+        matches!(&self.state, State::Head(head) if head.bytes == 0 && self.partial.is_empty())
+            .then_some(self.request)
     }
 
     /// Whether a head has begun and not ended.

@@ -235,12 +235,12 @@ pub(crate) fn for_http1(head: &mut request::Parts, present: PresentHeaders, host
 }
 
 /// Adapts a head to an HTTP/2 instance: everything in the target, and no Host header.
-pub(crate) fn for_http2(head: &mut request::Parts, forwarded: &Forwarded, host: &Host, tls: bool) {
+pub(crate) fn for_http2(head: &mut request::Parts, forwarded: &Forwarded, host: &Host) {
     head.version = Version::HTTP_2;
     head.headers.remove(HOST);
     head.headers.extend(forwarded.headers().map(|(name, value)| (name, value.clone())));
     let mut parts = http::uri::Parts::default();
-    parts.scheme = Some(if tls { Scheme::HTTPS } else { Scheme::HTTP });
+    parts.scheme = Some(Scheme::HTTP);
     parts.authority = Some(host.authority.clone());
     parts.path_and_query =
         Some(head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/")));
@@ -295,10 +295,15 @@ fn join_cookies(headers: &mut HeaderMap) {
 }
 
 /// The value of a cookie (RFC 6265 §5.4). Names of cookies are case-sensitive.
-pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
+pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &'a str) -> Option<&'a [u8]> {
+    cookies(headers, name).next()
+}
+
+/// The same for all cookies of that name, which have different paths or domains.
+pub(crate) fn cookies<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
     let cookies = headers.get_all(COOKIE).iter();
-    let mut pairs = cookies.flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
-    pairs.find_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+    let pairs = cookies.flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
+    pairs.filter_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
 }
 
 /// Whether a header that is a list contains this word, in any case. The list may have several lines.
@@ -323,7 +328,7 @@ mod tests {
 
     fn prepared(head: &mut request::Parts, host: &Host, trusted: bool) {
         let client = address_text("::ffff:10.0.0.9".parse().unwrap());
-        let origin = Origin { client: &client, tls: true, trusted };
+        let origin = Origin { peer: &client, client: &client, tls: true, trusted };
         let forwarded = prepare(head, PresentHeaders::among(&head.headers), host, origin);
         for (name, value) in forwarded.headers() {
             assert!(head.headers.insert(name, value.clone()).is_none());
@@ -358,7 +363,8 @@ mod tests {
                 "x-forwarded-for",
                 "x-forwarded-host",
                 "x-forwarded-proto",
-                "x-kept"
+                "x-kept",
+                "x-real-ip"
             ]
         );
         assert_eq!(head.headers["te"], "trailers");
@@ -404,7 +410,8 @@ mod tests {
                     .header("my_header", "1")
             });
             prepared(&mut head, &host("a.example"), trusted);
-            for name in ["forwarded", "x-real-ip", "x-forwarded-port"] {
+            assert_eq!(head.headers["x-real-ip"] == "1.2.3.4", trusted);
+            for name in ["forwarded", "x-forwarded-port"] {
                 assert_eq!(head.headers.contains_key(name), trusted, "{name}");
             }
             assert!(head.headers.keys().all(|name| !name.as_str().contains('_') || name == "my_header"));
@@ -477,11 +484,11 @@ mod tests {
 
         let mut other = head(|head| head.uri("/x?y").header("host", "a"));
         let (to, client) = (host("a"), address_text("10.0.0.9".parse().unwrap()));
-        let origin = Origin { client: &client, tls: true, trusted: false };
+        let origin = Origin { peer: &client, client: &client, tls: true, trusted: false };
         let forwarded = prepare(&mut other, PresentHeaders::default(), &to, origin);
-        for_http2(&mut other, &forwarded, &to, true);
+        for_http2(&mut other, &forwarded, &to);
         assert_eq!(other.headers["x-forwarded-host"], "a");
-        assert_eq!(other.uri.to_string(), "https://a/x?y");
+        assert_eq!(other.uri.to_string(), "http://a/x?y");
         assert!(!other.headers.contains_key("host"));
     }
 

@@ -1,15 +1,17 @@
 //! The `x-forwarded-…` headers, which tell instances where a request comes from. What clients claim about it is
 //! removed.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
+use ipnet::IpNet;
 
-use super::header::is_hop_by_hop;
+use super::header::{is_hop_by_hop, items};
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(crate) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+pub(crate) const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// The sequencer of the leadership that a request is sent to.
 pub(crate) const SEQUENCER: HeaderName = HeaderName::from_static("x-forwarded-sequencer");
@@ -47,10 +49,35 @@ pub(crate) fn clean_trailers(trailers: &mut HeaderMap) {
 /// Where a request comes from.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Origin<'a> {
-    /// The client's address, as [`address_text`] writes it.
+    /// The address that has connected, as [`address_text`] writes it.
+    pub(crate) peer: &'a HeaderValue,
+    /// The same, or the one that a trusted proxy has named.
     pub(crate) client: &'a HeaderValue,
     pub(crate) tls: bool,
     pub(crate) trusted: bool,
+}
+
+/// The client that a trusted proxy names: the last address that is no trusted proxy. Anybody may have written those before it.
+pub(crate) fn client_behind(headers: &HeaderMap, proxies: &[IpNet]) -> Option<IpAddr> {
+    let parse = |item: &[u8]| {
+        let text = str::from_utf8(item).ok()?;
+        text.parse()
+            .or_else(|_| text.parse().map(|it: SocketAddr| it.ip()))
+            .ok()
+            .map(|it: IpAddr| it.to_canonical())
+    };
+    let mut client = None;
+    for address in Vec::from_iter(headers.get_all(FORWARDED_FOR).iter().flat_map(items))
+        .into_iter()
+        .rev()
+        .map_while(parse)
+    {
+        client = Some(address);
+        if !proxies.iter().any(|network| network.contains(&address)) {
+            break;
+        }
+    }
+    client
 }
 
 /// An address as it is written in headers.
@@ -60,25 +87,29 @@ pub(crate) fn address_text(client: IpAddr) -> HeaderValue {
 }
 
 /// The headers that tell an instance where a request comes from. They are kept outside the header map, because adding
-/// three headers to a map takes as long as sending them.
+/// these to a map takes as long as sending them.
 #[derive(Clone, Debug)]
 pub(crate) struct Forwarded {
     chain: HeaderValue,
     proto: HeaderValue,
     host: HeaderValue,
+    pub(crate) real_ip: Option<HeaderValue>,
 }
 
 impl Forwarded {
     pub(crate) fn new(origin: Origin<'_>, host: &HeaderValue) -> Self {
         Forwarded {
-            chain: origin.client.clone(),
+            chain: origin.peer.clone(),
+            real_ip: Some(origin.client.clone()),
             proto: HeaderValue::from_static(if origin.tls { "https" } else { "http" }),
             host: host.clone(),
         }
     }
 
-    pub(crate) fn headers(&self) -> [(HeaderName, &HeaderValue); 3] {
-        [(FORWARDED_FOR, &self.chain), (FORWARDED_PROTO, &self.proto), (FORWARDED_HOST, &self.host)]
+    pub(crate) fn headers(&self) -> impl Iterator<Item = (HeaderName, &HeaderValue)> {
+        let always =
+            [(FORWARDED_FOR, &self.chain), (FORWARDED_PROTO, &self.proto), (FORWARDED_HOST, &self.host)];
+        always.into_iter().chain(self.real_ip.iter().map(|value| (REAL_IP, value)))
     }
 
     /// Appends the headers as lines of HTTP/1.1.
@@ -89,6 +120,10 @@ impl Forwarded {
         bytes.extend_from_slice(self.proto.as_bytes());
         bytes.extend_from_slice(b"\r\nx-forwarded-host: ");
         bytes.extend_from_slice(self.host.as_bytes());
+        if let Some(real_ip) = &self.real_ip {
+            bytes.extend_from_slice(b"\r\nx-real-ip: ");
+            bytes.extend_from_slice(real_ip.as_bytes());
+        }
         bytes.extend_from_slice(b"\r\n");
     }
 
@@ -102,11 +137,12 @@ impl Forwarded {
         }
         headers.remove(FORWARDED_FOR);
         headers.remove(SEQUENCER);
-        self.take_scheme_and_host(headers);
+        self.take_from(headers);
     }
 
-    /// Moves these two headers out of the map, if they are there.
-    pub(crate) fn take_scheme_and_host(&mut self, headers: &mut HeaderMap) {
+    /// Moves the scheme, the host and the client's address out of the map, if they are there.
+    pub(crate) fn take_from(&mut self, headers: &mut HeaderMap) {
+        self.real_ip = headers.remove(REAL_IP).or(self.real_ip.take());
         for (name, said) in [(FORWARDED_PROTO, &mut self.proto), (FORWARDED_HOST, &mut self.host)] {
             if let Some(before) = headers.remove(name) {
                 *said = before;

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsStream;
+use tokio_rustls::{TlsAcceptor, TlsStream};
 
 use super::client::{Client, ConnectionSlot};
 use super::exchange::handle;
@@ -41,12 +42,14 @@ pub(crate) async fn serve(
     router: Arc<Router>,
     tcp: TcpStream,
     address: SocketAddr,
+    tls: Option<TlsAcceptor>,
     slot: ConnectionSlot,
 ) {
     let times = worker.shared.settings.times;
     let mut stage = worker.shared.stage.subscribe();
     let opened = tokio::select! {
-        opened = timeout(times.head, open(&worker, tcp)) => opened,
+        // The large futures are boxed, so that an idle connection has no room for them.
+        opened = Box::pin(timeout(times.head, open(&worker, tcp, tls))) => opened,
         // The client has sent no request.
         () = reached(&mut stage, Stage::Closing) => return,
     };
@@ -71,7 +74,7 @@ pub(crate) async fn serve(
     let stream = ClientStream::new(stream, Arc::clone(&state)).with_prefix(prefix);
     let overdue = if is_h2 {
         state.within_head(false);
-        serve_http2(stream, client).await
+        Box::pin(serve_http2(stream, client)).await
     } else {
         serve_http1(stream, client).await
     };
@@ -87,8 +90,8 @@ pub(crate) async fn serve(
 
 /// Does the TLS handshake, if any, and finds out whether the client speaks HTTP/2. The bytes that this took from the
 /// connection are returned with it. `None` if the client is gone.
-async fn open(worker: &Worker, tcp: TcpStream) -> Option<(Stream, Vec<u8>, bool)> {
-    let mut stream = match worker.shared.tls.acceptor() {
+async fn open(worker: &Worker, tcp: TcpStream, tls: Option<TlsAcceptor>) -> Option<(Stream, Vec<u8>, bool)> {
+    let mut stream = match tls {
         Some(_) if speaks_no_tls(&tcp).await => {
             let state = Arc::new(ConnectionState::new(worker.clock()));
             let mut client = ClientStream::new(Stream::Plain(tcp), state);
@@ -127,14 +130,42 @@ async fn speaks_no_tls(tcp: &TcpStream) -> bool {
 }
 
 async fn serve_http1(stream: ClientStream, client: Client) -> Option<Overdue> {
-    let settings = &client.worker.shared.settings;
-    let (limits, times) = (settings.limits, settings.times);
+    let client = Arc::new(client);
+    let (state, settings) = (&client.state, &client.worker.shared.settings);
     // A little more than the limit of the parser, so that the parser's answer, which is better, comes first.
-    let stream = stream.with_validator(Validator::new(limits.head_bytes + 1_024));
+    let mut stream = stream.with_validator(Validator::new(settings.limits.head_bytes + 1_024));
+    loop {
+        stream = match Box::pin(serve_requests(stream, &client)).await {
+            Continue(resting) => resting,
+            Break(overdue) => return overdue,
+        };
+        let woken = poll_fn(|cx| match stream.poll_readable(cx) {
+            Poll::Ready(Ok(())) => Poll::Ready(Continue(())),
+            Poll::Ready(Err(_)) => Poll::Ready(Break(None)),
+            Poll::Pending => state.poll_notice(&settings.times, false, cx).map(|notice| match notice {
+                Notice::Close(overdue) => Break(Some(overdue)),
+                Notice::Drain | Notice::Rest => Continue(()),
+            }),
+        });
+        if let Break(overdue) = woken.await {
+            return overdue;
+        }
+        state.set_rests_at_once(state.has_paused());
+    }
+}
+
+/// Lets hyper serve a connection until it ends, or until it rests. Then it is taken back, and hyper's buffers are freed.
+async fn serve_requests(
+    stream: ClientStream,
+    client: &Arc<Client>,
+) -> ControlFlow<Option<Overdue>, ClientStream> {
+    let (state, shared) = (&client.state, &client.worker.shared);
+    let limits = shared.settings.limits;
     let mut http = http1::Builder::new();
     http.max_header_size(limits.head_bytes)
         .max_buf_size(limits.head_bytes.max(8_192) * 2)
         .header_read_timeout(None)
+        .title_case_headers(shared.options.title_case_headers)
         // `ClientStream` notices a client that is gone. For that, hyper would allocate a new buffer for each request.
         .half_close(true);
 
@@ -142,32 +173,53 @@ async fn serve_http1(stream: ClientStream, client: Client) -> Option<Overdue> {
         // With its default number of headers, the parser needs no allocation.
         http.max_headers(limits.headers);
     }
-    let state = Arc::clone(&client.state);
-    let client = Arc::new(client);
+    let client = Arc::clone(client);
     let service = service_fn(move |request| handle(Arc::clone(&client), request));
-    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service).with_upgrades());
-    run(connection.as_mut(), |connection| connection.graceful_shutdown(), &state, &times).await
+    let mut connection = http.serve_connection(TokioIo::new(stream), service).with_upgrades();
+    state.set_has_buffers(true);
+    run(
+        Pin::new(&mut connection),
+        |connection| connection.graceful_shutdown(),
+        state,
+        &shared.settings.times,
+    )
+    .await?;
+    match connection.into_parts().map(|parts| (parts.read_buf, parts.io.into_inner())) {
+        Some((unread, stream)) if unread.is_empty() && stream.is_between_requests() => Continue(stream),
+        _ => Break(None),
+    }
 }
 
 /// Runs a connection to its end, or until it exceeds a time limit. When the proxy drains, `shut_down` begins an orderly
-/// end.
-async fn run<C: Future>(
+/// end. It continues if it has ended only in order to rest.
+async fn run<T, E, C: Future<Output = Result<T, E>>>(
     mut connection: Pin<&mut C>,
     shut_down: impl Fn(Pin<&mut C>),
     state: &ConnectionState,
     times: &Times,
-) -> Option<Overdue> {
+) -> ControlFlow<Option<Overdue>> {
     let mut drains = false;
     poll_fn(|cx| {
         loop {
             if connection.as_mut().poll(cx).is_ready() {
-                return Poll::Ready(None);
+                return Poll::Ready(Break(None));
             }
             match ready!(state.poll_notice(times, drains, cx)) {
-                Notice::Close(overdue) => return Poll::Ready(Some(overdue)),
+                Notice::Close(overdue) => return Poll::Ready(Break(Some(overdue))),
                 Notice::Drain => {
                     drains = true;
                     shut_down(connection.as_mut());
+                }
+                // An idle connection ends at once. One that still reads a body ends after that, and for good.
+                Notice::Rest => {
+                    state.set_has_buffers(false);
+                    state.set_begins_rest(true);
+                    shut_down(connection.as_mut());
+                    let ended = connection.as_mut().poll(cx);
+                    state.set_begins_rest(false);
+                    if let Poll::Ready(ended) = ended {
+                        return Poll::Ready(if ended.is_ok() { Continue(()) } else { Break(None) });
+                    }
                 }
             }
         }
@@ -216,7 +268,11 @@ async fn serve_http2(stream: ClientStream, client: Client) -> Option<Overdue> {
     let client = Arc::new(client);
     let service = service_fn(move |request| handle(Arc::clone(&client), request));
     let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
-    match run(connection.as_mut(), |connection| connection.graceful_shutdown(), &state, &times).await {
+    match run(connection.as_mut(), |connection| connection.graceful_shutdown(), &state, &times)
+        .await
+        .break_value()
+        .flatten()
+    {
         None => state.is_flooded().then_some(Overdue::Resets),
         Some(Overdue::Idle) => {
             connection.as_mut().graceful_shutdown();

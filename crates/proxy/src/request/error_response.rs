@@ -1,6 +1,6 @@
 //! Errors that the proxy itself answers, in the form that HTTP or gRPC expects.
 
-use bramah_routes::Miss;
+use bramah_routes::{ErrorPages, Miss, Page};
 use bytes::Bytes;
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
@@ -20,19 +20,24 @@ const METHODS: &str = "GET, HEAD, POST, PUT, DELETE, PATCH, OPTIONS, TRACE";
 pub(crate) struct ErrorResponse {
     pub(crate) status: StatusCode,
     pub(crate) reason: String,
-    /// Whether trying again in a second may help.
-    pub(crate) retry_later: bool,
+    /// A header that says what to do.
+    advice: Option<Box<(HeaderName, HeaderValue)>>,
     /// Whether the connection must end, because what follows on it can't be trusted.
     pub(crate) close: bool,
 }
 
 impl ErrorResponse {
     pub(crate) fn new(status: StatusCode, reason: impl ToString) -> Self {
-        ErrorResponse { status, reason: reason.to_string(), retry_later: false, close: false }
+        ErrorResponse { status, reason: reason.to_string(), advice: None, close: false }
     }
 
+    pub(crate) fn with(self, name: HeaderName, value: HeaderValue) -> Self {
+        ErrorResponse { advice: Some(Box::new((name, value))), ..self }
+    }
+
+    /// Trying again in a second may help.
     pub(crate) fn retry_later(self) -> Self {
-        ErrorResponse { retry_later: true, ..self }
+        self.with(RETRY_AFTER, HeaderValue::from_static("1"))
     }
 
     pub(crate) fn close_connection(self) -> Self {
@@ -40,19 +45,17 @@ impl ErrorResponse {
     }
 
     /// The response. gRPC has its own form for errors.
-    pub(crate) fn response(self, grpc: bool) -> Response<ResponseBody> {
-        let mut response = if grpc { self.for_grpc() } else { self.for_http() };
-        if self.retry_later {
-            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
-        }
+    pub(crate) fn response(self, grpc: bool, pages: &ErrorPages) -> Response<ResponseBody> {
+        let mut response =
+            if grpc { self.for_grpc() } else { self.for_http(pages.get(&self.status.as_u16())) };
+        response.headers_mut().extend(self.advice.map(|advice| *advice));
         response
     }
 
-    fn for_http(&self) -> Response<ResponseBody> {
-        let mut response = Response::new(ResponseBody::Text(Bytes::from(format!("{}\n", self.reason))));
-        *response.status_mut() = self.status;
+    fn for_http(&self, page: Option<&Page>) -> Response<ResponseBody> {
+        let mut response =
+            page.map_or_else(|| text_response(self.status, format!("{}\n", self.reason)), page_response);
         let headers = response.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
         if self.status == StatusCode::METHOD_NOT_ALLOWED {
             headers.insert(ALLOW, HeaderValue::from_static(METHODS));
         }
@@ -65,7 +68,9 @@ impl ErrorResponse {
     fn for_grpc(&self) -> Response<ResponseBody> {
         let code = match self.status {
             StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT => 4,
-            StatusCode::PAYLOAD_TOO_LARGE => 8,
+            StatusCode::FORBIDDEN => 7,
+            StatusCode::PAYLOAD_TOO_LARGE | StatusCode::TOO_MANY_REQUESTS => 8,
+            StatusCode::UNAUTHORIZED => 16,
             StatusCode::NOT_FOUND => 12,
             status if status.is_client_error() => 13,
             _ => 14,
@@ -77,6 +82,19 @@ impl ErrorResponse {
         headers.insert(GRPC_MESSAGE, percent_encoded(&self.reason));
         response
     }
+}
+
+pub(crate) fn text_response(status: StatusCode, text: impl Into<Bytes>) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::Text(text.into()));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    response
+}
+
+pub(super) fn page_response(page: &Page) -> Response<ResponseBody> {
+    let mut response = text_response(page.status, Bytes::from_owner(page.body.clone()));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(page.content_type));
+    response
 }
 
 impl From<FramingError> for ErrorResponse {
@@ -129,11 +147,11 @@ mod tests {
     #[test]
     fn grpc_has_its_own_way_to_say_it() {
         let error = ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "100 % gone — wait").retry_later();
-        let response = error.clone().response(true);
+        let response = error.clone().response(true, &ErrorPages::new());
         assert_eq!(response.status(), StatusCode::OK);
         assert_eq!(response.headers()["grpc-status"], "14");
         assert_eq!(response.headers()["grpc-message"], "100 %25 gone %E2%80%94 wait");
-        let response = error.response(false);
+        let response = error.response(false, &ErrorPages::new());
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(response.headers()["retry-after"], "1");
     }

@@ -14,19 +14,22 @@ use hyper::body::Incoming;
 use hyper::ext::ReasonPhrase;
 use hyper::upgrade::OnUpgrade;
 
+use super::admission::{self, Verdict};
+use super::caller::Caller;
 use super::client::{Client, InFlight};
-use super::error_response::ErrorResponse;
+use super::error_response::{ErrorResponse, text_response};
 use super::forward::{self, Plan};
 use super::response_body::{Recipient, RelayedBody, ResponseBody, is_failure_of_grpc};
-use super::{routing, tunnel};
+use super::{affinity, compression, routing, tunnel};
 use crate::access_log;
+use crate::active_route::ActiveRoute;
 use crate::idle_timeout::IdleTimeout;
 use crate::message::head::{self, Host, PresentHeaders};
-use crate::message::origin::{CLIENT_SUBJECT, Forwarded, Origin};
-use crate::router::ActiveRoute;
+use crate::message::origin::{CLIENT_SUBJECT, Forwarded};
 use crate::settings::{HashBy, UpstreamHttp};
 use crate::shared::Permit;
 use crate::stage::Stage;
+use crate::store::Store;
 use crate::upstream::directory::source_key;
 use crate::upstream::request_body::{BodyLimits, BodyProgress, ReplayableBody, SharedBody};
 
@@ -39,87 +42,160 @@ pub(crate) fn handle(
     let mut in_flight = InFlight::new(&client);
     client.worker.counts().requests.fetch_add(1, Relaxed);
     let (mut head, body) = request.into_parts();
+    if !body.is_end_stream() {
+        // hyper may hold a part of the body even after the answer.
+        client.state.set_rests_at_once(false);
+    }
     // The future of an `async fn` would hold the request twice, and hyper copies the future.
     async move {
         let present = PresentHeaders::among(&head.headers);
         let grpc = head::is_grpc(&head.headers, present);
-        let (version, begun, mut matched) = (head.version, Instant::now(), None);
+        let (version, begun) = (head.version, Instant::now());
         in_flight.entry.iter_mut().for_each(|entry| entry.request = Some(access_log::Request::of(&head)));
+        let (mut matched, mut caller, mut accepts_gzip) = (None, None, false);
         let own_answer = 'own: {
-            let found = framing_error
-                .map_or_else(|| find_route(&client, &mut head, present), |error| Err(error.into()));
-            let (route, host) = match found {
-                Ok((route, host)) => (&**matched.insert(route), host),
+            let longest = client.worker.shared.settings.limits.body_bytes;
+            let checked = || Ok(head::check(&head, present, longest, &mut client.host.lock())?);
+            let host = match framing_error.map_or_else(checked, |error| Err(ErrorResponse::from(error))) {
+                Ok(host) => host,
                 Err(error) => break 'own Err(error),
             };
-            if let Some(entry) = in_flight.entry.as_mut().filter(|_| route.counts.is_some()) {
-                entry.route = Some(Arc::clone(&route.written.name));
+            if let Some((store, token)) = challenge(&client, &head)
+                && let Some(answer) = Box::pin(store.answer(&host.name().to_ascii_lowercase(), token)).await
+            {
+                break 'own Ok(text_response(StatusCode::OK, answer));
             }
-            if let Some(redirect) = routing::redirect(route, &head, &host).transpose() {
-                break 'own redirect;
-            }
-            let request = Unchecked { head: &mut head, body, host, present, grpc };
-            let Checked { body, plan, upgrade } = match check(&client, route, request, &mut in_flight) {
-                Ok(checked) => checked,
-                Err(error) => break 'own Err(error),
+            let (route, rest) = match client.router.find(host.name(), head.uri.path()) {
+                Ok((route, rest)) => (&**matched.insert(route), rest.len()),
+                Err(miss) => break 'own Err(miss.into()),
             };
+            let caller = &*caller.insert(Caller::of(&client, route, &host, &mut head.headers));
+            if let Some(entry) = &mut in_flight.entry {
+                entry.route = route.counts.is_some().then(|| Arc::clone(&route.written.name));
+                (entry.client, entry.request_id) =
+                    (Some(caller.address.to_canonical()), caller.request_id().cloned());
+            }
+            if let Some(port) =
+                client.worker.shared.https_port.filter(|_| !caller.is_secure && !route.written.allow_http)
+            {
+                break 'own routing::to_https(port, &head, &host);
+            }
+            if let Err(error) = take_permit(&client, &mut in_flight) {
+                break 'own Err(error);
+            }
+            accepts_gzip = route.written.compress && compression::is_accepted(&head);
+            let (mut vouched, mut cookies) = (None, Vec::new());
+            if route.is_guarded() {
+                match Box::pin(admission::admit(&client, route, (&head, &host, caller), &mut in_flight)).await
+                {
+                    Ok(Verdict::Admitted(headers, set)) => {
+                        (vouched, cookies) = (Some(Box::new(headers)), set)
+                    }
+                    Ok(Verdict::Refused(answer)) => {
+                        let response =
+                            relay(&client, route, *answer, (in_flight, BodyProgress::new()), grpc, version);
+                        return Ok(finish(
+                            &client,
+                            Some((route, caller)),
+                            response,
+                            (version, accepts_gzip),
+                            begun,
+                        ));
+                    }
+                    Err(error) => break 'own Err(error),
+                }
+            }
+            if let Some(answer) = routing::rewrite_path(route, &mut head, rest)
+                .map_or_else(|error| Some(Err(error)), |()| routing::own_answer(route, &head, &host))
+            {
+                break 'own answer;
+            }
+            let asked_host = route.written.strip_prefix.then(|| Box::new(host.clone()));
+            let request = Admitted { head: &mut head, body, host, present, grpc, vouched };
+            let Prepared { body, plan, upgrade } = prepare(&client, route, caller, request);
             let progress = body.as_ref().map(Arc::downgrade).unwrap_or_default();
             let mut upstream =
                 match forward::forward(&client, &plan, &head, body, begun.into(), &mut in_flight).await {
                     Ok(upstream) => upstream,
                     Err(error) => break 'own Err(error),
                 };
-            routing::set_affinity(
+            affinity::remember(
                 route,
-                plan.affinity,
-                &upstream.1.endpoint,
+                &plan.affinity,
+                upstream.1.endpoint.token,
                 client.tls,
                 upstream.0.headers_mut(),
             );
-            in_flight.answer_begins(upstream.0.status());
-            let mut response = if upstream.0.status() == StatusCode::SWITCHING_PROTOCOLS {
+            for cookie in cookies {
+                upstream.0.headers_mut().append(http::header::SET_COOKIE, cookie);
+            }
+            if let Some(host) = asked_host {
+                routing::rewrite_location(&client.router, route, &host, upstream.0.headers_mut());
+            }
+            let response = if upstream.0.status() == StatusCode::SWITCHING_PROTOCOLS {
+                in_flight.answer_begins(StatusCode::SWITCHING_PROTOCOLS);
                 tunnel::begin(&client, upgrade, upstream, in_flight.entry.take(), route.times.stream_idle)
             } else {
                 relay(&client, route, upstream, (in_flight, progress), grpc, version)
             };
-            finish(&client, Some(route), &mut response, version, begun);
-            return Ok(response);
+            return Ok(finish(&client, Some((route, caller)), response, (version, accepts_gzip), begun));
         };
-        let mut response = own_answer.unwrap_or_else(|error| {
-            if error.close && error.status.is_client_error() {
-                client.worker.counts().refused.fetch_add(1, Relaxed);
-            }
-            error.response(grpc)
-        });
+        let response =
+            own_answer.unwrap_or_else(|error| error_response(&client, matched.as_deref(), error, grpc));
         in_flight.answer_begins(response.status());
         in_flight.passed_on(response.body().size_hint().lower() as usize);
         in_flight.answer_ends(true);
-        finish(&client, matched.as_deref(), &mut response, version, begun);
-        Ok(response)
+        Ok(finish(&client, matched.as_deref().zip(caller.as_ref()), response, (version, accepts_gzip), begun))
     }
 }
 
-fn find_route(
+/// The token, if the request is for a challenge of ACME. It comes before the routes, so that none can hide it.
+fn challenge<'a>(client: &'a Client, head: &'a request::Parts) -> Option<(&'a Store, &'a str)> {
+    let store = client.worker.shared.store.as_deref()?;
+    Some((store, head.uri.path().strip_prefix("/.well-known/acme-challenge/")?))
+}
+
+fn take_permit(client: &Client, in_flight: &mut InFlight) -> Result<(), ErrorResponse> {
+    let shared = &client.worker.shared;
+    let Some(permit) = Permit::take(shared, |shared| &shared.requests, shared.settings.limits.requests)
+    else {
+        client.worker.counts().over_limit.fetch_add(1, Relaxed);
+        let why = "this proxy has reached its limit of concurrent requests; try again later";
+        return Err(ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, why).retry_later());
+    };
+    in_flight.hold(permit);
+    Ok(())
+}
+
+fn error_response(
     client: &Client,
-    head: &mut request::Parts,
-    present: PresentHeaders,
-) -> Result<(Arc<ActiveRoute>, Host), ErrorResponse> {
-    let host =
-        head::check(head, present, client.worker.shared.settings.limits.body_bytes, &mut client.host.lock())?;
-    Ok((routing::route(&client.router, head, &host)?, host))
+    route: Option<&ActiveRoute>,
+    error: ErrorResponse,
+    grpc: bool,
+) -> Response<ResponseBody> {
+    if error.close && error.status.is_client_error() {
+        client.worker.counts().refused.fetch_add(1, Relaxed);
+    }
+    error.response(
+        grpc,
+        &route.map_or_else(|| client.router.error_pages(), |route| Arc::clone(&route.written.error_pages)),
+    )
 }
 
 /// The last step for every answer to a request of this version.
 fn finish(
     client: &Client,
-    route: Option<&ActiveRoute>,
-    response: &mut Response<ResponseBody>,
-    version: Version,
+    route: Option<(&ActiveRoute, &Caller<'_>)>,
+    mut response: Response<ResponseBody>,
+    (version, accepts_gzip): (Version, bool),
     begun: Instant,
-) {
-    if let Some(ActiveRoute { written, counts: Some(counts), .. }) = route {
-        routing::set_headers(&written.response_headers, response.headers_mut());
+) -> Response<ResponseBody> {
+    if let Some((ActiveRoute { written, counts: Some(counts), .. }, caller)) = route {
+        routing::set_headers(&written.response_headers, caller, response.headers_mut());
         counts.answered(response.status(), begun.elapsed());
+        if written.compress {
+            response = compression::apply(response, accepts_gzip);
+        }
     }
     client.state.interim.end();
     if version == Version::HTTP_10 && response.headers().contains_key(http::header::CONNECTION) {
@@ -128,54 +204,53 @@ fn finish(
         *response.version_mut() = Version::HTTP_10;
     }
     client.worker.counts().answered(response.status());
+    response
 }
 
-/// A request that has a route.
-struct Unchecked<'a> {
+/// A request that may use its route.
+struct Admitted<'a> {
     head: &'a mut request::Parts,
     body: Incoming,
     host: Host,
     present: PresentHeaders,
     grpc: bool,
+    /// The headers that say who the client is, if the route is guarded.
+    vouched: Option<Box<HeaderMap>>,
 }
 
-/// A request that may be forwarded.
-struct Checked<'a> {
+/// A request as it is forwarded.
+struct Prepared<'a> {
     body: Option<SharedBody>,
     plan: Plan<'a>,
     /// The client's connection as bytes, if both sides change to another protocol.
     upgrade: Option<OnUpgrade>,
 }
 
-/// Checks a request, and turns its head into what an instance gets.
-fn check<'a>(
+/// Turns a request into what an instance gets.
+fn prepare<'a>(
     client: &'a Client,
     route: &'a ActiveRoute,
-    Unchecked { head, body, mut host, present, grpc }: Unchecked<'_>,
-    in_flight: &mut InFlight,
-) -> Result<Checked<'a>, ErrorResponse> {
+    caller: &Caller<'_>,
+    Admitted { head, body, mut host, present, grpc, vouched }: Admitted<'_>,
+) -> Prepared<'a> {
     let shared = &client.worker.shared;
     let limits = &shared.settings.limits;
-    let Some(permit) = Permit::take(shared, |shared| &shared.requests, limits.requests) else {
-        client.worker.counts().over_limit.fetch_add(1, Relaxed);
-        let why = "this proxy has reached its limit of concurrent requests; try again later";
-        return Err(ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, why).retry_later());
-    };
-    in_flight.hold(permit);
     let (protocol, expects) = (head::upgrade(head, present), head::expects_continue(head, present));
-    let origin =
-        Origin { client: &client.address_text, tls: client.tls, trusted: shared.settings.trust_forwarded };
-    let mut forwarded = head::prepare(head, present, &host, origin);
+    let mut forwarded = head::prepare(head, present, &host, caller.origin());
     if let Some(subject) = &client.subject {
         head.headers.insert(CLIENT_SUBJECT, subject.clone());
     }
-    routing::set_request_headers(route, &mut head.headers, &mut forwarded, &mut host);
-    let plan = plan(client, route, head, grpc, protocol.is_some(), forwarded);
+    if let Some(vouched) = vouched {
+        let reserved = route.written.forward_auth.as_ref().map_or(&[][..], |auth| &auth.copy_headers);
+        admission::vouch(reserved, *vouched, &mut head.headers);
+    }
+    routing::set_request_headers(route, caller, &mut head.headers, &mut forwarded, &mut host);
+    let plan = plan(client, route, (head, caller), grpc, protocol.is_some(), forwarded);
     // hyper adds one to each request that mentions an upgrade.
     let upgrade = head.extensions.remove().filter(|_| plan.upgrades);
     head.extensions.clear();
     if plan.http2 {
-        head::for_http2(head, &plan.forwarded, &host, shared.tls.is_for_instances());
+        head::for_http2(head, &plan.forwarded, &host);
     } else {
         head::for_http1(head, present, &host);
     }
@@ -198,13 +273,13 @@ fn check<'a>(
         // Without a length, only chunks can mark the end of the body.
         head.headers.insert(http::header::TRANSFER_ENCODING, http::HeaderValue::from_static("chunked"));
     }
-    Ok(Checked { body, plan, upgrade })
+    Prepared { body, plan, upgrade }
 }
 
 fn plan<'a>(
     client: &'a Client,
     route: &'a ActiveRoute,
-    head: &request::Parts,
+    (head, caller): (&request::Parts, &Caller<'_>),
     grpc: bool,
     upgrades: bool,
     forwarded: Forwarded,
@@ -219,8 +294,8 @@ fn plan<'a>(
         upgrades,
         idempotent: head::is_idempotent(&head.method),
         route,
-        affinity: routing::affinity(route, &head.headers),
-        key: hash_key(client, route, &head.headers, &forwarded),
+        affinity: affinity::tokens(route, &head.headers),
+        key: hash_key(caller, route, &head.headers, &forwarded),
         limit: stated.unwrap_or(usual),
         interim: (head.version == Version::HTTP_11).then_some(&client.state.interim),
         forwarded,
@@ -228,15 +303,20 @@ fn plan<'a>(
 }
 
 /// The hash key of the request, for policies that hash.
-fn hash_key(client: &Client, route: &ActiveRoute, headers: &HeaderMap, forwarded: &Forwarded) -> Option<u64> {
+fn hash_key(
+    caller: &Caller<'_>,
+    route: &ActiveRoute,
+    headers: &HeaderMap,
+    forwarded: &Forwarded,
+) -> Option<u64> {
     match route.hash_by.as_ref()? {
         HashBy::Header(name) => {
-            let forwarded = forwarded.headers().into_iter().find(|(known, _)| known == name);
+            let forwarded = forwarded.headers().find(|(known, _)| known == name);
             let value = forwarded.map(|(_, value)| value).or_else(|| headers.get(name));
             value.map(|value| key_of(value.as_bytes()))
         }
         HashBy::Cookie(name) => head::cookie(headers, name).map(key_of),
-        HashBy::Source => Some(source_key(client.address)),
+        HashBy::Source => Some(source_key(caller.address)),
     }
 }
 
@@ -245,10 +325,11 @@ fn relay(
     client: &Client,
     route: &ActiveRoute,
     (response, mut active_call): forward::UpstreamResponse,
-    (in_flight, request): (InFlight, BodyProgress),
+    (mut in_flight, request): (InFlight, BodyProgress),
     grpc: bool,
     version: Version,
 ) -> Response<ResponseBody> {
+    in_flight.answer_begins(response.status());
     active_call.answered();
     client.state.allow_stall(route.times.stream_idle);
     let shared = &client.worker.shared;
@@ -260,7 +341,8 @@ fn relay(
         // A status without a standard name keeps the name that the instance gave it, if any.
         head.extensions.insert(reason.unwrap_or(ReasonPhrase::from_static(b"")));
     }
-    let failed = is_failure(head.status) || grpc && is_failure_of_grpc(&head.headers);
+    let failures = route.failure_statuses;
+    let failed = failures.contains(head.status) || grpc && is_failure_of_grpc(&head.headers, failures);
     head.version = if version == Version::HTTP_2 { Version::HTTP_2 } else { Version::HTTP_11 };
     // For an HTTP/1.0 client, only the end of the connection can mark the end of an answer without a length.
     let ends_by_closing = version == Version::HTTP_10 && body.size_hint().exact().is_none();
@@ -273,14 +355,10 @@ fn relay(
         idle: IdleTimeout::new(route.times.stream_idle),
         request,
         outcome: if failed { Outcome::Failure } else { Outcome::Success },
-        grpc,
+        grpc: grpc.then_some(failures),
+        held: None,
         in_flight,
         recipient: Recipient::new(version, &client.state),
     };
     Response::from_parts(head, ResponseBody::Relayed(Box::new(relayed)))
-}
-
-/// Whether a status counts as a failure of the instance: any 5xx except the one for an unknown method.
-fn is_failure(status: StatusCode) -> bool {
-    status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED
 }

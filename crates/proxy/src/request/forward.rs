@@ -15,9 +15,9 @@ use tokio::time::Instant;
 
 use super::client::{Client, InFlight};
 use super::error_response::ErrorResponse;
+use crate::active_route::ActiveRoute;
 use crate::downstream::interim::InterimResponses;
 use crate::message::origin::{Forwarded, SEQUENCER};
-use crate::router::ActiveRoute;
 use crate::upstream::active_call::ActiveCall;
 use crate::upstream::directory::Directory;
 use crate::upstream::endpoint::{Endpoint, SendError};
@@ -30,8 +30,8 @@ use crate::worker::Worker;
 #[derive(Debug)]
 pub(crate) struct Plan<'a> {
     pub(crate) route: &'a ActiveRoute,
-    /// The token in its affinity cookie.
-    pub(crate) affinity: Option<u64>,
+    /// The tokens in its affinity cookie.
+    pub(crate) affinity: Vec<u64>,
     pub(crate) forwarded: Forwarded,
     /// Where to send interim responses.
     pub(crate) interim: Option<&'a InterimResponses>,
@@ -107,7 +107,7 @@ pub(crate) async fn forward(
 /// The target of a request, and a call to the instance that its cookie names.
 #[allow(clippy::type_complexity, reason = "it is what a pick returns")]
 fn choose<'a>(plan: &Plan<'a>, now: Time) -> Option<(&'a Directory, Option<(Call, Arc<Endpoint>)>)> {
-    let again = plan.affinity.and_then(|token| {
+    let again = plan.affinity.iter().find_map(|&token| {
         let mut weighted = plan.route.targets.iter().filter(|(weight, _)| *weight > 0);
         weighted.find_map(|(_, directory)| Some((&**directory, Some(directory.pick_again(now, token)?))))
     });
@@ -158,7 +158,7 @@ async fn try_once(
     });
     let head = with_sequencer.as_deref().unwrap_or(head);
     if let Some(body) = body {
-        body.lock().cut_by(endpoint.cut(), endpoint.term.clone());
+        body.lock().gate = endpoint.gate();
     }
     let mut ends = begun + plan.limit;
     if let Some(each) = plan.route.times.each_try.filter(|_| plan.idempotent) {
@@ -167,7 +167,8 @@ async fn try_once(
     let mut sending = pin!(if plan.http2 {
         Either::Left(Box::pin(endpoint.send_http2(worker, head, body)))
     } else {
-        let request = RequestHead { head, forwarded: &plan.forwarded, interim: plan.interim };
+        let title_case = plan.upgrades || worker.shared.options.title_case_headers;
+        let request = RequestHead { head, forwarded: &plan.forwarded, interim: plan.interim, title_case };
         Either::Right(endpoint.send_http1(worker, now, request, body, plan.route.times.stream_idle))
     });
     let mut timer = worker.timers.until(ends);

@@ -5,16 +5,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bramah_balance::Outcome;
+use bramah_routes::FailureStatuses;
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, Version};
+use http::{HeaderMap, HeaderName, StatusCode, Version};
 use http_body::{Body, Frame, SizeHint};
 
 use super::client::InFlight;
+use super::gzip::Gzip;
 use crate::downstream::connection_state::{ConnectionState, Term};
 use crate::idle_timeout::IdleTimeout;
 use crate::upstream::active_call::ActiveCall;
 use crate::upstream::request_body::BodyProgress;
-use crate::upstream::response_body::{ResponseBodyError, UpstreamBody};
+use crate::upstream::response_body::{ResponseBodyError, ResponseError, UpstreamBody};
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
@@ -25,6 +27,7 @@ pub(crate) enum ResponseBody {
     Text(Bytes),
     /// From an instance.
     Relayed(Box<RelayedBody>),
+    Compressed(Box<Gzip<ResponseBody>>),
 }
 
 /// The body of an instance's answer, while it is passed on.
@@ -37,10 +40,15 @@ pub(crate) struct RelayedBody {
     /// The request's body, if it has one. A call is idle only if neither body moves.
     pub(crate) request: BodyProgress,
     pub(crate) outcome: Outcome,
-    pub(crate) grpc: bool,
+    /// For a gRPC call: what counts as a failure.
+    pub(crate) grpc: Option<FailureStatuses>,
+    /// What has come while the gate of the call was closed.
+    pub(crate) held: Option<Box<Next>>,
     pub(crate) in_flight: InFlight,
     pub(crate) recipient: Recipient,
 }
+
+type Next = Option<Result<Frame<Bytes>, ResponseError>>;
 
 /// The connection that an answer goes to.
 #[derive(Debug)]
@@ -109,11 +117,13 @@ impl RelayedBody {
     }
 }
 
-/// Whether a gRPC status is a failure of the instance: unknown, internal, unavailable, data loss. gRPC sends it after
-/// the answer.
-pub(crate) fn is_failure_of_grpc(headers: &HeaderMap) -> bool {
-    let status = headers.get(GRPC_STATUS).map(|status| status.as_bytes());
-    matches!(status, Some(b"2" | b"13" | b"14" | b"15"))
+/// Whether a gRPC status is a failure of the instance. Unavailable counts as 503; unknown, internal and data loss count as 500.
+pub(crate) fn is_failure_of_grpc(headers: &HeaderMap, failures: FailureStatuses) -> bool {
+    match headers.get(GRPC_STATUS).map(|status| status.as_bytes()) {
+        Some(b"14") => failures.contains(StatusCode::SERVICE_UNAVAILABLE),
+        Some(b"2" | b"13" | b"15") => failures.contains(StatusCode::INTERNAL_SERVER_ERROR),
+        _ => false,
+    }
 }
 
 impl Body for ResponseBody {
@@ -128,10 +138,26 @@ impl Body for ResponseBody {
             ResponseBody::Text(text) if text.is_empty() => return Poll::Ready(None),
             ResponseBody::Text(text) => return Poll::Ready(Some(Ok(Frame::data(std::mem::take(text))))),
             ResponseBody::Relayed(relayed) => relayed,
+            ResponseBody::Compressed(gzip) => {
+                let polled = gzip.poll_frame(cx);
+                if let ResponseBody::Relayed(relayed) = &mut gzip.inner {
+                    relayed.recipient.holds_data(polled.is_ready());
+                }
+                return polled;
+            }
         };
-        let polled = Pin::new(&mut relayed.body).poll_frame(cx);
-        if relayed.call.as_mut().is_some_and(|call| call.is_cut(cx)) {
-            return relayed.fail(ResponseBodyError::Cut);
+        let polled = relayed
+            .held
+            .take()
+            .map_or_else(|| Pin::new(&mut relayed.body).poll_frame(cx), |held| Poll::Ready(*held));
+        // After the read, so that what passes was sent while the instance led.
+        match relayed.call.as_mut().map(|call| call.gate.poll(cx)) {
+            Some(Poll::Ready(Err(_))) => return relayed.fail(ResponseBodyError::Cut),
+            Some(Poll::Pending) => {
+                relayed.held = if let Poll::Ready(next) = polled { Some(Box::new(next)) } else { None };
+                return Poll::Pending;
+            }
+            Some(Poll::Ready(Ok(()))) | None => {}
         }
         let Poll::Ready(frame) = polled else {
             relayed.recipient.holds_data(false);
@@ -148,7 +174,11 @@ impl Body for ResponseBody {
                 relayed.request.upgrade().into_iter().for_each(|body| body.lock().answer_moved());
                 relayed.in_flight.passed_on(frame.data_ref().map_or(0, Bytes::len));
                 relayed.recipient.holds_data(true);
-                if relayed.grpc && frame.trailers_ref().is_some_and(is_failure_of_grpc) {
+                if frame
+                    .trailers_ref()
+                    .zip(relayed.grpc)
+                    .is_some_and(|(trailers, failures)| is_failure_of_grpc(trailers, failures))
+                {
                     relayed.outcome = Outcome::Failure;
                 }
                 if relayed.body.is_end_stream() {
@@ -167,7 +197,8 @@ impl Body for ResponseBody {
     fn is_end_stream(&self) -> bool {
         match self {
             ResponseBody::Text(text) => text.is_empty(),
-            ResponseBody::Relayed(relayed) => relayed.body.is_end_stream(),
+            ResponseBody::Relayed(relayed) => relayed.held.is_none() && relayed.body.is_end_stream(),
+            ResponseBody::Compressed(_) => false,
         }
     }
 
@@ -175,6 +206,7 @@ impl Body for ResponseBody {
         match self {
             ResponseBody::Text(text) => SizeHint::with_exact(text.len() as u64),
             ResponseBody::Relayed(relayed) => relayed.body.size_hint(),
+            ResponseBody::Compressed(_) => SizeHint::default(),
         }
     }
 }
@@ -182,7 +214,7 @@ impl Body for ResponseBody {
 /// hyper does not poll an empty body, so it ends here. If a body was not read to its end, the client has given it up.
 impl Drop for RelayedBody {
     fn drop(&mut self) {
-        if self.call.is_some() && self.body.is_end_stream() {
+        if self.call.is_some() && self.held.is_none() && self.body.is_end_stream() {
             self.end();
         }
     }

@@ -1,63 +1,107 @@
 //! What a route does to a request and to its answer.
 
-use std::sync::Arc;
-
+use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HOST, LOCATION, SET_COOKIE};
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Uri, request};
 
-use super::error_response::ErrorResponse;
+use super::caller::Caller;
+use super::error_response::{ErrorResponse, page_response};
 use super::response_body::ResponseBody;
-use crate::message::head::{self, Host};
-use crate::message::origin::{Forwarded, PREFIX};
-use crate::router::{ActiveRoute, Router};
-use crate::upstream::endpoint::Endpoint;
+use crate::active_route::ActiveRoute;
+use crate::message::head::Host;
+use crate::message::origin::{Forwarded, PREFIX, REAL_IP};
+use crate::router::Router;
 
-/// Finds the route of a request, and removes its prefix from the path if it says so.
-pub(super) fn route(
-    router: &Router,
+pub(super) fn target(head: &request::Parts) -> &str {
+    head.uri.path_and_query().map_or("/", PathAndQuery::as_str)
+}
+
+/// Removes or replaces the prefix of the path, if the route says so. `rest` bytes follow the prefix.
+pub(super) fn rewrite_path(
+    route: &ActiveRoute,
     head: &mut request::Parts,
-    host: &Host,
-) -> Result<Arc<ActiveRoute>, ErrorResponse> {
-    let (route, rest) = router.find(host.name(), head.uri.path())?;
+    rest: usize,
+) -> Result<(), ErrorResponse> {
     if route.written.strip_prefix {
-        let target = route.written.forwarded_path(head.uri.path(), rest, head.uri.query());
+        let path = head.uri.path();
+        let target = route.written.forwarded_path(path, &path[path.len() - rest..], head.uri.query());
         let mut parts = std::mem::take(&mut head.uri).into_parts();
         parts.path_and_query = Some(PathAndQuery::try_from(target).map_err(malformed)?);
         head.uri = Uri::from_parts(parts).map_err(malformed)?;
     }
-    Ok(route)
+    Ok(())
+}
+
+/// Undoes that in a redirect to the same host, unless it names the path of another route.
+pub(super) fn rewrite_location(
+    router: &Router,
+    route: &ActiveRoute,
+    host: &Host,
+    headers: &mut HeaderMap,
+) -> Option<()> {
+    let location = headers.get(LOCATION)?.to_str().ok()?;
+    let absolute = ["http://", "https://"]
+        .iter()
+        .find_map(|scheme| location.strip_prefix(scheme)?.strip_prefix(host.header.to_str().ok()?));
+    let inner =
+        Some(absolute.unwrap_or(location)).filter(|path| path.starts_with('/') && !path.starts_with("//"))?;
+    let found = router.find(host.name(), inner.split(['?', '#']).next()?);
+    if found
+        .is_ok_and(|(other, _)| !other.written.path.is_empty() && other.written.name != route.written.name)
+    {
+        return None;
+    }
+    let outer = [&location[..location.len() - inner.len()], &route.written.outer_path(inner)?].concat();
+    headers.insert(LOCATION, outer.try_into().ok()?).map(drop)
 }
 
 fn malformed(error: impl ToString) -> ErrorResponse {
     ErrorResponse::new(StatusCode::BAD_REQUEST, error)
 }
 
-/// The answer, if the route redirects.
-pub(super) fn redirect(
+fn redirect(status: StatusCode, location: String) -> Result<Response<ResponseBody>, ErrorResponse> {
+    let mut response = Response::new(ResponseBody::Text(Bytes::new()));
+    *response.status_mut() = status;
+    response.headers_mut().insert(LOCATION, location.try_into().map_err(malformed)?);
+    response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+    Ok(response)
+}
+
+/// A client that names no port has come through port 80, whichever port the proxy has behind that. It is sent to 443.
+pub(super) fn to_https(
+    port: u16,
+    head: &request::Parts,
+    host: &Host,
+) -> Result<Response<ResponseBody>, ErrorResponse> {
+    let port = if host.header == host.name() || port == 443 { String::new() } else { format!(":{port}") };
+    let target = Some(target(head)).filter(|target| target.starts_with('/')).unwrap_or("/");
+    redirect(StatusCode::PERMANENT_REDIRECT, format!("https://{}{port}{target}", host.name()))
+}
+
+/// The answer, if the route has one of its own.
+pub(super) fn own_answer(
     route: &ActiveRoute,
     head: &request::Parts,
     host: &Host,
-) -> Result<Option<Response<ResponseBody>>, ErrorResponse> {
-    let Some(redirect) = &route.written.redirect else { return Ok(None) };
-    let location =
-        redirect.location(host.name(), head.uri.path_and_query().map_or("/", PathAndQuery::as_str));
-    let mut response = Response::new(ResponseBody::Text(bytes::Bytes::new()));
-    *response.status_mut() = redirect.status;
-    response.headers_mut().insert(LOCATION, location.try_into().map_err(malformed)?);
-    response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
-    Ok(Some(response))
+) -> Option<Result<Response<ResponseBody>, ErrorResponse>> {
+    match (&route.written.redirect, &route.written.respond) {
+        (Some(to), _) => Some(redirect(to.status, to.location(host.name(), target(head)))),
+        (None, page) => page.as_ref().map(|page| Ok(page_response(page))),
+    }
 }
 
 /// Sets the route's headers in a request, after those of the client were cleaned.
 pub(super) fn set_request_headers(
     route: &ActiveRoute,
+    caller: &Caller<'_>,
     headers: &mut HeaderMap,
     forwarded: &mut Forwarded,
     host: &mut Host,
 ) {
     let written = &route.written;
     if written.strip_prefix
+        && written.new_prefix.is_empty()
         && let Ok(prefix) = HeaderValue::from_bytes(written.path.as_bytes())
     {
         headers.insert(PREFIX, prefix);
@@ -65,8 +109,9 @@ pub(super) fn set_request_headers(
     if written.request_headers.is_empty() {
         return;
     }
-    set_headers(&written.request_headers, headers);
-    forwarded.take_scheme_and_host(headers);
+    set_headers(&written.request_headers, caller, headers);
+    forwarded.real_ip.take_if(|_| written.request_headers.iter().any(|(name, _)| name == REAL_IP));
+    forwarded.take_from(headers);
     let own = written.request_headers.iter().find(|(name, _)| name == HOST);
     if let Some(own) =
         own.and_then(|(_, value)| Host::try_from(Authority::try_from(value.as_bytes()).ok()?).ok())
@@ -75,38 +120,15 @@ pub(super) fn set_request_headers(
     }
 }
 
-pub(super) fn set_headers(set: &[(HeaderName, HeaderValue)], headers: &mut HeaderMap) {
+pub(super) fn set_headers(set: &[(HeaderName, HeaderValue)], caller: &Caller<'_>, headers: &mut HeaderMap) {
     for (name, value) in set {
         if value.is_empty() {
             headers.remove(name);
         } else if name == SET_COOKIE {
             // Each line is another cookie.
-            headers.append(name, value.clone());
+            headers.append(name, caller.filled(value));
         } else {
-            headers.insert(name, value.clone());
+            headers.insert(name, caller.filled(value));
         }
-    }
-}
-
-/// The token of the instance that the client has had before.
-pub(super) fn affinity(route: &ActiveRoute, headers: &HeaderMap) -> Option<u64> {
-    let value = head::cookie(headers, route.affinity_cookie.as_ref()?)?;
-    u64::from_str_radix(str::from_utf8(value).ok()?, 16).ok()
-}
-
-/// Tells the client which instance has answered, unless it has asked for that one.
-pub(super) fn set_affinity(
-    route: &ActiveRoute,
-    asked: Option<u64>,
-    endpoint: &Endpoint,
-    is_secure: bool,
-    headers: &mut HeaderMap,
-) {
-    let Some(name) = route.affinity_cookie.as_ref().filter(|_| asked != Some(endpoint.token)) else { return };
-    let path = if route.written.path.is_empty() { "/" } else { &route.written.path };
-    let secure = if is_secure { "; Secure" } else { "" };
-    let cookie = format!("{name}={:016x}; Path={path}; HttpOnly; SameSite=Lax{secure}", endpoint.token);
-    if let Ok(cookie) = cookie.try_into() {
-        headers.append(SET_COOKIE, cookie);
     }
 }

@@ -1,33 +1,27 @@
-//! Tunnels, which copy bytes in both directions: upgrades such as WebSocket, and connections of the mode `tcp`.
+//! Tunnels, which copy bytes in both directions: upgrades such as WebSocket, and TCP connections.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
 use std::time::Duration;
 
 use bramah_balance::Outcome;
 use http::{HeaderValue, Response, header};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy_bidirectional};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
-use tokio_rustls::TlsStream;
 
 use super::client::Client;
-use super::fenced::Fenced;
-use super::forward::{UpstreamResponse, is_retry_free};
+use super::copy::Direction;
+use super::forward::UpstreamResponse;
 use super::response_body::ResponseBody;
 use crate::access_log::Entry;
-use crate::downstream::client_stream::ClientStream;
 use crate::downstream::connection_state::ConnectionState;
 use crate::message::head;
-use crate::proxy_protocol::{self, Ends};
-use crate::settings::HashBy;
-use crate::shared::Permit;
 use crate::stage::{Stage, reached};
-use crate::stream::Stream;
 use crate::upstream::active_call::ActiveCall;
-use crate::upstream::directory::{Directory, source_key};
 use crate::upstream::http1;
 use crate::upstream::response_body::UpstreamBody;
 use crate::worker::Worker;
@@ -62,7 +56,7 @@ pub(crate) fn begin(
     Response::from_parts(head, ResponseBody::Text(bytes::Bytes::new()))
 }
 
-fn log(worker: &Worker, entry: Option<Box<Entry>>) {
+pub(super) fn log(worker: &Worker, entry: Option<Box<Entry>>) {
     if let Some((entry, log)) = entry.zip(worker.shared.access_log.as_ref()) {
         log.write(entry);
     }
@@ -80,126 +74,55 @@ async fn tunnel(
     let Some((instance, first)) = body.into_stream() else { return };
     let Ok(Ok(upgraded)) = timeout(worker.shared.settings.times.head, upgrade).await else { return };
     client.state.begin_tunnel();
-    let mut upgraded = TokioIo::new(upgraded);
-    let sent = async {
-        upgraded.write_all(&first).await?;
-        upgraded.flush().await
-    };
-    if let Ok(Ok(())) = timeout(idle, sent).await {
-        copy_both_ways((upgraded, &client.state), (instance, active_call), idle, entry).await;
-    }
+    copy_both_ways(
+        (TokioIo::new(upgraded), &client.state),
+        (instance, active_call),
+        first.into(),
+        Some(idle),
+        entry,
+    )
+    .await;
 }
 
-/// Copies in both directions until both have ended, nothing moves any more, or the call is cut. Then it ends the call.
-async fn copy_both_ways(
+/// Copies in both directions until both have ended, nothing moves any more, or the call is cut. Then it ends the call. The instance
+/// has sent the `first` bytes already.
+pub(super) async fn copy_both_ways(
     (mut client, state): (impl AsyncRead + AsyncWrite + Unpin, &ConnectionState),
-    (stream, mut call): (impl AsyncRead + AsyncWrite + Unpin, ActiveCall),
-    idle: Duration,
+    (mut instance, mut call): (impl AsyncRead + AsyncWrite + Unpin, ActiveCall),
+    first: Vec<u8>,
+    idle: Option<Duration>,
     entry: &mut Option<Box<Entry>>,
 ) {
-    let mut stage = call.worker.shared.stage.subscribe();
-    let mut instance = Fenced { stream, call: &mut call, received: 0 };
-    let is_complete = tokio::select! {
-        copied = copy_bidirectional(&mut client, &mut instance) => copied.is_ok(),
-        () = until_idle(state, idle) => false,
-        () = reached(&mut stage, Stage::Stopped) => false,
-    };
-    entry.iter_mut().for_each(|entry| (entry.bytes, entry.complete) = (instance.received, is_complete));
+    let worker = Arc::clone(&call.worker);
+    let (mut stage, mut up, mut down) =
+        (worker.shared.stage.subscribe(), Direction::default(), Direction::holding(first));
+    // Nothing notices that a side which has closed its half is gone, so the rest always has a limit.
+    for (open, limit) in [(1, idle), (0, idle.or(Some(worker.shared.settings.times.stream_idle)))] {
+        let copying = poll_fn(|cx| {
+            let sent = up.poll(&mut client, &mut instance, &mut call.gate, cx)?;
+            let received = down.poll(&mut instance, &mut client, &mut call.gate, cx)?;
+            let is_done = usize::from(sent.is_pending()) + usize::from(received.is_pending()) <= open;
+            if is_done { Poll::Ready(std::io::Result::Ok(())) } else { Poll::Pending }
+        });
+        tokio::select! {
+            copied = copying => if copied.is_err() { break },
+            () = until_idle(state, limit) => {
+                worker.counts().connections_overdue.fetch_add(1, Relaxed);
+                worker.failure_log.report_idle(worker.clock().now(), &call.endpoint.id, limit.unwrap_or_default());
+                break;
+            }
+            () = reached(&mut stage, Stage::Stopped) => break,
+        }
+    }
+    let is_complete = up.has_ended && down.has_ended;
+    entry.iter_mut().for_each(|entry| (entry.bytes, entry.complete) = (down.bytes, is_complete));
     call.end(if is_complete { Outcome::Success } else { Outcome::Cancelled });
 }
 
 /// Ends when nothing has moved on a connection for too long.
-async fn until_idle(state: &ConnectionState, limit: Duration) {
-    loop {
-        let idle = state.idle_for();
-        if idle >= limit {
-            return;
-        }
-        tokio::time::sleep(limit - idle).await;
+async fn until_idle(state: &ConnectionState, limit: Option<Duration>) {
+    let Some(limit) = limit else { return std::future::pending().await };
+    while let Some(left) = limit.checked_sub(state.idle_for()) {
+        tokio::time::sleep(left).await;
     }
-}
-
-/// Connects to one instance after another until one accepts, within the limit of tries and the budget for retries.
-async fn connect(worker: &Arc<Worker>, directory: &Directory, ends: Ends) -> Option<(ActiveCall, Stream)> {
-    let shared = &worker.shared;
-    // A connection has no headers or cookies to hash.
-    let key = matches!(shared.settings.hash_by, Some(HashBy::Source)).then(|| source_key(ends.client.ip()));
-    let preamble = shared.options.send_proxy_protocol.map(|version| proxy_protocol::header(version, ends));
-    let (mut tried, mut tries): (Vec<Arc<str>>, _) = (Vec::new(), 0);
-    directory.budget.earn(shared.clock.now());
-    loop {
-        let now = shared.clock.now();
-        let (call, endpoint) = match directory.pick(now, key, &tried) {
-            Ok(picked) => picked,
-            Err(why) => {
-                worker.counts().no_instance.fetch_add(1, Relaxed);
-                worker.failure_log.report(now, None, directory.explain(why));
-                return None;
-            }
-        };
-        let active_call = ActiveCall::new(call, endpoint, Arc::clone(worker));
-        let why =
-            match active_call.endpoint.connect(worker, b"", preamble.as_deref().unwrap_or_default()).await {
-                Ok(connection) => return Some((active_call, connection)),
-                Err(why) => why,
-            };
-        let id = Arc::clone(&active_call.endpoint.id);
-        active_call.unreachable();
-        tried.push(Arc::clone(&id));
-        if !is_retry_free(worker, directory, &tried) {
-            tries += 1;
-            let more = tries < shared.settings.retries.tries;
-            if !more || !directory.budget.take(shared.clock.now()) {
-                worker.counts().retries_denied.fetch_add(u64::from(more), Relaxed);
-                worker.failure_log.report(shared.clock.now(), Some(&id), why);
-                return None;
-            }
-        }
-        worker.counts().retries.fetch_add(1, Relaxed);
-    }
-}
-
-/// Serves a connection of the mode `tcp`.
-pub(crate) async fn serve_tcp(worker: Arc<Worker>, directory: &Directory, tcp: TcpStream, ends: Ends) {
-    let mut entry = worker.shared.access_log.as_ref().map(|_| Entry::begin(ends.client.ip()));
-    carry_tcp(&worker, directory, tcp, ends, &mut entry).await;
-    log(&worker, entry);
-}
-
-async fn carry_tcp(
-    worker: &Arc<Worker>,
-    directory: &Directory,
-    tcp: TcpStream,
-    ends: Ends,
-    entry: &mut Option<Box<Entry>>,
-) {
-    let shared = &worker.shared;
-    let counts = worker.counts();
-    counts.requests.fetch_add(1, Relaxed);
-    let limit = shared.settings.limits.requests;
-    let Some(_permit) = Permit::take(shared, |shared| &shared.requests, limit) else {
-        counts.over_limit.fetch_add(1, Relaxed);
-        return;
-    };
-    let stream = match shared.tls.acceptor() {
-        None => Stream::Plain(tcp),
-        Some(tls) => match timeout(shared.settings.times.head, tls.accept(tcp)).await {
-            Ok(Ok(stream)) => Stream::Tls(Box::new(TlsStream::Server(stream))),
-            Ok(Err(_)) => return,
-            Err(_) => {
-                counts.connections_overdue.fetch_add(1, Relaxed);
-                return;
-            }
-        },
-    };
-    let Some((mut active_call, instance)) = connect(worker, directory, ends).await else { return };
-    if let Some(entry) = entry {
-        (entry.instance, entry.upstream) =
-            (Some(Arc::clone(&active_call.endpoint.id)), Some(active_call.endpoint.address));
-    }
-    active_call.answered();
-    let state = Arc::new(ConnectionState::new(worker.clock()));
-    state.begin_tunnel();
-    let client = ClientStream::new(stream, Arc::clone(&state));
-    copy_both_ways((client, &state), (instance, active_call), shared.settings.times.stream_idle, entry).await;
 }

@@ -18,7 +18,9 @@ use super::known::{CONFIRM_EVERY, Confirmations, Knowledge, Known, learn};
 use super::leaders::Leaders;
 use super::state::{self, Saved};
 use super::wanted::{SourceError, Wanted};
-use crate::catalog::Condition;
+use crate::acme::{self, Authority};
+use crate::catalog::{Catalog, Condition};
+use crate::store::Store;
 use crate::term::uptime;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -56,6 +58,9 @@ pub(super) struct Following {
     pub(super) is_strict: bool,
     pub(super) all_services: bool,
     pub(super) state_file: Option<PathBuf>,
+    pub(super) store: Option<Arc<Store>>,
+    pub(super) authority: Option<Authority>,
+    pub(super) catalogs: watch::Receiver<Arc<Catalog>>,
     pub(super) knowledge: Knowledge,
     pub(super) confirmations: Confirmations,
     pub(super) condition: Arc<Condition>,
@@ -76,11 +81,33 @@ impl Following {
         });
         let registry = client.registry();
         let first = self.persist(|| self.read_registry(&registry)).await;
+        // Before the table, so that the proxy starts with its certificates.
+        if let Some(store) = &self.store {
+            self.persist(|| store.read(&client)).await;
+        }
         tokio::join!(
+            self.follow_certificates(&client),
             self.follow_registry(&registry, first),
             self.follow_table(client.clone()),
             self.check_mirrors(&client)
         );
+    }
+
+    async fn follow_certificates(&self, client: &Client) {
+        let Some(store) = &self.store else { return };
+        let ordering = async {
+            if let Some(authority) = &self.authority {
+                let _ = self.progress.subscribe().wait_for(|it| it.is_live).await;
+                Box::pin(acme::run(client, store, authority, self.catalogs.clone())).await;
+            }
+        };
+        let following = async {
+            loop {
+                let Err(error) = store.follow(client).await;
+                self.report(error).await;
+            }
+        };
+        tokio::join!(ordering, following);
     }
 
     /// A new follower, whose snapshot is in use. `None` if the proxy needs no services.

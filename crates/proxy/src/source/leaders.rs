@@ -3,6 +3,8 @@
 //! A strict proxy asks the cell for the leader again and again, and trusts each answer for [`TRUST`] from when it asked. It forwards
 //! to a new leader only that long after it has heard of it. By then every strict proxy has stopped forwarding to the old one, whether
 //! it was cut off, paused or just slow. This needs no lock-delay, and only clocks that run at about the same rate.
+//!
+//! While the trust has lapsed, the [gate](crate::gate) holds the bytes back. They go on if the cell confirms the same term.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +29,8 @@ const HAND_OVER: Duration = Duration::from_millis(2_100);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// Older questions could not renew the trust.
 const MAX_QUESTIONS: usize = 10;
+/// Connections are paused for this long, and then closed, so that their clients can try another proxy.
+const PAUSE_LIMIT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long a new table waits for the leaders of its new elections.
 const FIRST_ANSWER_LIMIT: Duration = Duration::from_secs(4);
@@ -60,6 +64,7 @@ impl Leaders {
                     clock: self.clock,
                     confirmations: self.confirmations.clone(),
                     first: Some(first),
+                    told: String::new(),
                 };
                 AbortOnDropHandle::new(tokio::spawn(follower.run(self.is_strict)))
             });
@@ -117,6 +122,8 @@ struct Follower {
     confirmations: Confirmations,
     /// Dropped once there is a first result.
     first: Option<oneshot::Sender<()>>,
+    /// The last error that was logged.
+    told: String,
 }
 
 impl Drop for Follower {
@@ -128,14 +135,20 @@ impl Drop for Follower {
 impl Follower {
     async fn run(mut self, is_strict: bool) {
         self.confirmations.note(&self.path);
-        let mut told = String::new();
+        if is_strict {
+            return self.confirm().await;
+        }
         loop {
-            let Err(error) = if is_strict { self.confirm().await } else { self.observe().await };
-            self.first = None;
-            if std::mem::replace(&mut told, error.to_string()) != told {
-                tracing::warn!(election = self.path, %error, "cannot find out who leads; trying again");
-            }
+            let Err(error) = self.observe().await;
+            self.report(&error);
             sleep(RETRY_AFTER).await;
+        }
+    }
+
+    fn report(&mut self, error: &Error) {
+        self.first = None;
+        if std::mem::replace(&mut self.told, error.to_string()) != self.told {
+            tracing::warn!(election = self.path, %error, "cannot find out who leads; trying again");
         }
     }
 
@@ -154,7 +167,7 @@ impl Follower {
         }
     }
 
-    async fn confirm(&mut self) -> Result<std::convert::Infallible, Error> {
+    async fn confirm(&mut self) {
         let (mut seen, mut term): (Option<Elected>, Option<Arc<Term>>) = (None, None);
         let (uptime, mut usable_at, mut trusted_until) = (self.clock, Duration::ZERO, Duration::ZERO);
         let ask = |(election, pause): (Election, Duration)| async move {
@@ -165,24 +178,30 @@ impl Follower {
         let mut answers =
             stream::unfold((self.election.clone(), Duration::ZERO), ask).buffered(MAX_QUESTIONS).boxed();
         loop {
-            let next = match timeout(trusted_until.saturating_sub(uptime()), answers.next()).await {
-                Ok(next) => next,
-                Err(_) => {
-                    self.publish(None);
-                    answers.next().await
-                }
-            };
+            let next =
+                match timeout((trusted_until + PAUSE_LIMIT).saturating_sub(uptime()), answers.next()).await {
+                    Ok(next) => next,
+                    Err(_) => {
+                        self.publish(None);
+                        answers.next().await
+                    }
+                };
             let Some((asked, answer)) = next else { continue };
-            let leader = answer.inspect_err(|_| self.publish(None))?;
+            let Ok(leader) = answer.inspect_err(|error| self.report(error)) else { continue };
             self.confirmations.note(&self.path);
             if leader != seen {
                 term = leader.as_ref().and_then(|leader| self.term_of(leader)).map(Arc::new);
                 (seen, usable_at) = (leader, uptime() + HAND_OVER);
+            } else if term.is_some() && (trusted_until..asked + TRUST).contains(&uptime()) {
+                tracing::warn!(
+                    election = self.path,
+                    "the cell was late to confirm the leader, so its traffic was paused"
+                );
             }
             trusted_until = asked + TRUST;
             term.iter().for_each(|term| term.trust_until(trusted_until));
             let is_usable = uptime() >= usable_at;
-            self.publish(term.clone().filter(|term| is_usable && term.is_trusted_by(uptime)));
+            self.publish(term.clone().filter(|_| is_usable && uptime() < trusted_until + PAUSE_LIMIT));
             self.first.take_if(|_| is_usable || term.is_none());
         }
     }

@@ -23,8 +23,10 @@ use self::known::{Compiler, Known};
 pub use self::leaders::StrictLeader;
 use self::state::Saved;
 pub use self::wanted::{SourceError, SourceOptions, Wanted};
+use crate::acme::Authority;
 use crate::catalog::{Catalog, Condition};
 use crate::registry::{self, ResolvedNames};
+use crate::store::Store;
 use crate::upstream::directory::{Listed, Upstreams};
 
 /// How long a source with a saved state waits for the cell before it starts from that.
@@ -36,6 +38,7 @@ pub struct Source {
     catalogs: watch::Receiver<Arc<Catalog>>,
     condition: Arc<Condition>,
     has_table: bool,
+    store: Option<Arc<Store>>,
     known: watch::Receiver<Arc<Known>>,
     progress: watch::Receiver<Progress>,
     task: Option<AbortOnDropHandle<()>>,
@@ -59,7 +62,15 @@ impl Source {
             }
         });
         let (known, progress) = (watch::channel(Arc::default()).1, watch::channel(Progress::default()).1);
-        Source { catalogs, condition: Arc::default(), has_table: false, known, progress, task: None }
+        Source {
+            catalogs,
+            condition: Arc::default(),
+            has_table: false,
+            store: None,
+            known,
+            progress,
+            task: None,
+        }
     }
 
     /// Follows a cell. This returns once the routes and instances are known, from the cell or from the state folder. Without a saved
@@ -83,7 +94,8 @@ impl Source {
         options: SourceOptions,
     ) -> BoxFuture<'static, Result<Source, SourceError>> {
         Box::pin(async move {
-            let SourceOptions { state, strict, all_services } = options;
+            let (store, authority) = certificates(&wanted, &options).await?;
+            let SourceOptions { state, strict, all_services, .. } = options;
             let state_file = state.as_ref().map(|folder| folder.join(wanted.file_name()));
             let (file, asked) = (state_file.clone(), wanted.clone());
             let loading =
@@ -113,13 +125,16 @@ impl Source {
                 is_strict: strict,
                 all_services,
                 state_file,
+                store: store.clone(),
+                authority,
+                catalogs: catalogs.clone(),
                 knowledge: Arc::new(knowledge),
                 confirmations: Default::default(),
                 condition: Arc::clone(&condition),
                 progress,
             };
             let task = Some(AbortOnDropHandle::new(tokio::spawn(following.run(age))));
-            let mut source = Source { catalogs, condition, has_table, known, progress: told, task };
+            let mut source = Source { catalogs, condition, has_table, store, known, progress: told, task };
             let answered = async {
                 source.progress.wait_for(|it| it.is_live || it.refusal.is_some()).await.ok()?.refusal.clone()
             };
@@ -136,6 +151,12 @@ impl Source {
             }
             // The task that makes the catalogs lives as long as the source.
             let _ = source.catalogs.wait_for(|catalog| !catalog.table.routes().is_empty()).await;
+            // It would take over from a proxy that works, and fail every handshake.
+            if source.store.as_ref().is_some_and(|store| store.has_wrong_key()) {
+                source.close().await;
+                let problem = "the certificates of this table were encrypted with another key file; give that of its other proxies";
+                return Err(SourceError::Certificates(problem.into()));
+            }
             if saves && !has_saved {
                 // A proxy that has said that it runs must be able to start again.
                 let _ = tokio::time::timeout(CELL_FIRST, source.progress.wait_for(|it| it.has_saved)).await;
@@ -150,6 +171,10 @@ impl Source {
 
     pub(crate) fn condition(&self) -> Arc<Condition> {
         Arc::clone(&self.condition)
+    }
+
+    pub(crate) fn store(&self) -> Option<Arc<Store>> {
+        self.store.clone()
     }
 
     pub(crate) fn has_table(&self) -> bool {
@@ -207,6 +232,28 @@ impl Source {
             client.close().await;
         }
     }
+}
+
+async fn certificates(
+    wanted: &Wanted,
+    options: &SourceOptions,
+) -> Result<(Option<Arc<Store>>, Option<Authority>), SourceError> {
+    let (table, key, state, acme) = match (wanted.clone(), options.clone()) {
+        (Wanted::Routes(table), SourceOptions { store_key: Some(key), state, acme, .. }) => {
+            (table, key, state, acme)
+        }
+        (_, SourceOptions { store_key: None, acme: None, .. }) => return Ok((None, None)),
+        _ => {
+            return Err(SourceError::Certificates(
+                "certificates in the cell need a route table and a key".into(),
+            ));
+        }
+    };
+    let opening = tokio::task::spawn_blocking(move || {
+        let authority = acme.map(Authority::new).transpose().map_err(|error| error.to_string())?;
+        Ok((Some(Arc::new(Store::open(&table, key, state.as_deref()))), authority))
+    });
+    opening.await.map_err(|error| error.to_string()).flatten().map_err(SourceError::Certificates)
 }
 
 /// What was saved, the name of its cell, and its age. A damaged file is only reported, because the cell has everything.

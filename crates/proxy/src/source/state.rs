@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -11,6 +11,7 @@ use bramah_client::discovery::{Instance, Registered, Snapshot};
 use serde::{Deserialize, Serialize};
 
 use super::known::Known;
+use crate::private_file;
 use crate::term::Term;
 
 /// The contents of a state file. Its modification time says when the cell last confirmed them.
@@ -69,14 +70,8 @@ impl Saved {
         )))
     }
 
-    /// Replaces the file at once. Two proxies may share it.
     pub(super) fn write(&self, path: &Path) -> io::Result<()> {
-        let partial = path.with_extension(format!("{}.partial", std::process::id()));
-        let written = File::create(&partial).and_then(|mut file| {
-            file.write_all(&serde_json::to_vec(self)?)?;
-            file.sync_all()
-        });
-        written.and_then(|()| fs::rename(&partial, path)).inspect_err(|_| _ = fs::remove_file(&partial))
+        private_file::replace(path, &serde_json::to_vec(self)?)
     }
 }
 

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use bramah_balance::key_of;
 use bramah_routes::{Backend, Table};
 
+use crate::acme::Acme;
 use crate::registry::Chosen;
+use crate::store::StoreKey;
 
 /// Where a proxy sends requests.
 #[derive(Clone, Debug)]
@@ -30,6 +32,10 @@ pub struct SourceOptions {
     pub strict: bool,
     /// Whether its [snapshots](super::Source::snapshots) have all services.
     pub all_services: bool,
+    /// With a route table: the key for the certificates that its proxies share through the cell.
+    pub store_key: Option<StoreKey>,
+    /// With that key: where it orders certificates for the hosts of the table.
+    pub acme: Option<Acme>,
 }
 
 /// Why a source cannot start.
@@ -47,6 +53,9 @@ pub enum SourceError {
         /// What is wrong.
         problem: String,
     },
+    /// The options for certificates cannot be used.
+    #[error("{0}")]
+    Certificates(String),
     /// The state folder cannot be created.
     #[error("cannot use the state folder {}: {problem}", path.display())]
     State {

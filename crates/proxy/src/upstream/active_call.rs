@@ -4,13 +4,13 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll};
+use std::task::{Poll, ready};
 
 use bramah_balance::{Call, Outcome, Time};
-use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::endpoint::Endpoint;
 use super::response_body::{ResponseBodyError, UpstreamBody};
+use crate::gate::Gate;
 use crate::worker::Worker;
 
 /// A call at an instance. If it is dropped before its end, the client has given it up.
@@ -19,7 +19,7 @@ pub(crate) struct ActiveCall {
     call: Option<Call>,
     pub(crate) endpoint: Arc<Endpoint>,
     pub(crate) worker: Arc<Worker>,
-    cut: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
+    pub(crate) gate: Gate,
     /// When the answer began. The latency of a call is the time until then.
     answered: Option<Time>,
 }
@@ -27,25 +27,17 @@ pub(crate) struct ActiveCall {
 impl ActiveCall {
     pub(crate) fn new(call: Call, endpoint: Arc<Endpoint>, worker: Arc<Worker>) -> Self {
         endpoint.counts_of(&worker).calls.fetch_add(1, Relaxed);
-        let cut = endpoint.cut().map(|cut| Box::pin(cut.cancelled_owned()));
-        ActiveCall { call: Some(call), endpoint, worker, cut, answered: None }
+        ActiveCall { call: Some(call), gate: endpoint.gate(), endpoint, worker, answered: None }
     }
 
-    /// Whether no more bytes of this call may pass, because its instance is down or no longer leads. Otherwise the task is woken when
-    /// that happens.
-    pub(crate) fn is_cut(&mut self, cx: &mut Context<'_>) -> bool {
-        self.cut.as_mut().is_some_and(|cut| cut.as_mut().poll(cx).is_ready() || !self.endpoint.is_trusted())
-    }
-
-    /// Runs work for this call, unless that is cut. It is checked before anything is sent, and before a result counts.
+    /// Runs work for this call, unless that is cut. The gate is passed before anything is sent, and before a result counts.
     pub(crate) async fn unless_cut<T>(&mut self, mut work: Pin<&mut impl Future<Output = T>>) -> Option<T> {
-        let guarded = poll_fn(|cx| {
-            if self.is_cut(cx) {
-                return Poll::Ready(None);
-            }
-            work.as_mut().poll(cx).map(|done| self.endpoint.is_trusted().then_some(done))
+        let guarded = poll_fn(|cx| match ready!(self.gate.poll(cx)) {
+            Ok(()) => work.as_mut().poll(cx).map(Some),
+            Err(_) => Poll::Ready(None),
         });
-        guarded.await
+        let done = guarded.await?;
+        poll_fn(|cx| self.gate.poll(cx)).await.ok().map(|()| done)
     }
 
     /// The answer has begun.

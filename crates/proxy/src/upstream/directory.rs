@@ -12,7 +12,7 @@ use bramah_balance::{
 use fnv::FnvHashMap;
 use parking_lot::Mutex;
 
-use super::endpoint::Endpoint;
+use super::endpoint::{Endpoint, Treatment};
 use crate::metrics::InstanceFigures;
 use crate::settings::PolicyKind;
 use crate::shared::Shared;
@@ -73,6 +73,7 @@ pub(crate) struct Directory {
     /// Whether all of those are ejected.
     is_all_ejected: AtomicBool,
     panicked: AtomicBool,
+    treatment: Treatment,
     shared: Arc<Shared>,
     ejections: AtomicU64,
     /// The instances that were ejected at the last check.
@@ -83,7 +84,7 @@ pub(crate) struct Directory {
 const PICKS: usize = 4;
 
 impl Directory {
-    pub(crate) fn new(name: String, policy: PolicyKind, shared: &Arc<Shared>) -> Self {
+    pub(crate) fn new(name: String, policy: PolicyKind, treatment: Treatment, shared: &Arc<Shared>) -> Self {
         let settings = &shared.settings;
         let balancing = BalancerSettings {
             policy: policy.policy(settings.seed),
@@ -95,6 +96,7 @@ impl Directory {
         };
         Directory {
             name,
+            treatment,
             budget: RetryBudget::new(settings.retries.budget),
             balancer: Balancer::new(balancing, shared.clock.now()),
             table: ArcSwap::default(),
@@ -109,7 +111,7 @@ impl Directory {
         }
     }
 
-    /// Replaces the list of instances. Calls under way finish where they are, unless their endpoint [cuts](Endpoint::cut) them.
+    /// Replaces the list of instances. Calls under way finish where they are, unless their endpoint [cuts](Endpoint::gate) them.
     pub(crate) fn update(&self, listed: &Arc<Listed>) {
         let earlier = std::mem::replace(&mut *self.listed.lock(), Arc::clone(listed));
         if Arc::ptr_eq(&earlier, listed) {
@@ -122,8 +124,15 @@ impl Directory {
             let id = &upstream.instance.id;
             let known =
                 before.get(id).filter(|known| is_same_term && known.address == upstream.address).cloned();
-            let new =
-                || Arc::new(Endpoint::new(&upstream.instance, upstream.address, term.clone(), &self.shared));
+            let new = || {
+                Arc::new(Endpoint::new(
+                    &upstream.instance,
+                    upstream.address,
+                    term.clone(),
+                    &self.treatment,
+                    &self.shared,
+                ))
+            };
             let endpoint = known.unwrap_or_else(new);
             endpoint.set_healthy(upstream.instance.healthy);
             after.insert(id.clone(), endpoint);
@@ -136,6 +145,8 @@ impl Directory {
         let instances = upstreams
             .instances
             .iter()
+            // A connection to a critical instance would outlast the fault, for example at a standby.
+            .filter(|upstream| upstream.instance.healthy || !self.treatment.closes_on_down)
             .map(|upstream| upstream.instance.clone().at(upstream.address.to_string()));
         self.balancer.update(self.shared.clock.now(), instances);
         self.serves.store(
@@ -197,6 +208,9 @@ impl Directory {
     pub(crate) fn explain(&self, error: PickError) -> String {
         let name = if self.name.is_empty() { "the proxy's target" } else { &self.name };
         match error {
+            PickError::NoInstances if !self.table.load().is_empty() => {
+                format!("all instances of {name} are critical")
+            }
             PickError::NoInstances => format!("{name} has no instance, or no leader"),
             error => format!("{name}: {error}"),
         }
@@ -220,6 +234,10 @@ impl Directory {
     pub(crate) fn pick_again(&self, now: Time, token: u64) -> Option<(Call, Arc<Endpoint>)> {
         let endpoint = Arc::clone(self.tokens.load().get(&token)?);
         Some((self.balancer.call(&endpoint.id, now, false)?, endpoint))
+    }
+
+    pub(crate) fn has_token(&self, token: u64) -> bool {
+        self.tokens.load().contains_key(&token)
     }
 
     pub(crate) fn serves(&self) -> bool {
@@ -301,8 +319,9 @@ mod tests {
     /// Guarantee F-2: an instance that stays keeps its connections; one that moved is another.
     #[test]
     fn an_instance_is_a_name_at_an_address() {
-        let shared = Shared::new(Default::default(), Default::default(), None).unwrap();
-        let directory = Directory::new(String::new(), PolicyKind::Automatic, &Arc::new(shared));
+        let shared = Shared::new(Default::default(), Default::default(), None, None).unwrap();
+        let directory =
+            Directory::new(String::new(), PolicyKind::Automatic, Treatment::default(), &Arc::new(shared));
         assert!(directory.pick(directory.shared.clock.now(), None, &[]).is_err());
         directory.update(&listed(vec![at("a", 1), at("b", 2)]));
         let before = directory.endpoints();

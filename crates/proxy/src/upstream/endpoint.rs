@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bramah_balance::{Instance, Time, key_of};
 use bramah_client::discovery::is_unprocessed;
-use http::{Request, Response, request};
+use http::uri::Scheme;
+use http::{Request, Response, Uri, request};
 use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
 use tokio::io::AsyncWriteExt;
@@ -20,12 +21,22 @@ use super::http1::{self, Connection, RequestHead};
 use super::http2::{self, SharedConnection};
 use super::request_body::{RequestBody, SharedBody};
 use super::response_body::{ResponseError, UpstreamBody};
+use crate::doubts;
+use crate::gate::Gate;
 use crate::metrics::EndpointCounts;
 use crate::shared::Shared;
 use crate::stream::Stream;
 use crate::term::Term;
-use crate::tls::UpstreamTls;
+use crate::tls::Security;
 use crate::worker::Worker;
+
+/// How the instances of a target are treated.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Treatment {
+    pub(crate) security: Security,
+    /// Whether one that is removed or critical loses its calls.
+    pub(crate) closes_on_down: bool,
+}
 
 /// An instance at an address. An instance that moves gets a new endpoint.
 #[derive(Debug)]
@@ -36,6 +47,9 @@ pub(crate) struct Endpoint {
     pub(crate) token: u64,
     /// What its certificate must contain.
     name: ServerName<'static>,
+    /// The host name and port that led to its address, or empty.
+    looked_up: Arc<str>,
+    security: Security,
     /// If it is the winner of an election.
     pub(crate) term: Option<Arc<Term>>,
     /// Ends the calls under way, if they must not outlast its health and its place in the list.
@@ -112,6 +126,7 @@ impl Endpoint {
         instance: &Instance,
         address: SocketAddr,
         term: Option<Arc<Term>>,
+        Treatment { security, closes_on_down }: &Treatment,
         shared: &Shared,
     ) -> Self {
         let host = instance
@@ -123,7 +138,9 @@ impl Endpoint {
             address,
             token: key_of(format!("{} {address}", instance.id).as_bytes()),
             name: host.unwrap_or_else(|| address.ip().into()),
-            cut: (term.is_some() || shared.options.close_on_down).then(Mutex::default),
+            looked_up: Arc::clone(&instance.address),
+            security: security.clone(),
+            cut: (term.is_some() || *closes_on_down).then(Mutex::default),
             term,
             removed: AtomicBool::new(false),
             unhealthy: AtomicBool::new(false),
@@ -131,14 +148,9 @@ impl Endpoint {
         }
     }
 
-    /// What ends a call that begins now before its time, if anything can.
-    pub(crate) fn cut(&self) -> Option<CancellationToken> {
-        self.cut.as_ref().map(|cut| cut.lock().clone())
-    }
-
-    /// Whether bytes may pass now.
-    pub(crate) fn is_trusted(&self) -> bool {
-        self.term.as_ref().is_none_or(|term| term.is_trusted())
+    /// What holds back or ends a call that begins now.
+    pub(crate) fn gate(&self) -> Gate {
+        self.cut.as_ref().map_or_else(Gate::default, |cut| Gate::new(cut.lock().clone(), self.term.clone()))
     }
 
     /// What this worker keeps for the endpoint.
@@ -174,8 +186,11 @@ impl Endpoint {
 
     pub(crate) fn set_healthy(&self, healthy: bool) {
         let was_healthy = !self.unhealthy.swap(!healthy, Relaxed);
-        if let Some(cut) = self.cut.as_ref().filter(|_| was_healthy && !healthy) {
-            std::mem::take(&mut *cut.lock()).cancel();
+        // The token stays cancelled meanwhile, for a call that was picked just before.
+        match self.cut.as_ref().filter(|_| was_healthy != healthy) {
+            Some(cut) if healthy => *cut.lock() = CancellationToken::new(),
+            Some(cut) => cut.lock().cancel(),
+            None => {}
         }
     }
 
@@ -265,6 +280,11 @@ impl Endpoint {
         body: Option<&SharedBody>,
     ) -> Result<Response<UpstreamBody>, SendError> {
         let mut request = Request::from_parts(head.clone(), RequestBody::of(body));
+        if !matches!(self.security, Security::Plain) {
+            let mut parts = head.uri.clone().into_parts();
+            parts.scheme = Some(Scheme::HTTPS);
+            *request.uri_mut() = Uri::from_parts(parts).unwrap_or_else(|_| head.uri.clone());
+        }
         for _ in 0..MOST_CLOSED {
             let (mut sender, slot) = match self.free_stream(worker) {
                 Some(taken) => taken,
@@ -328,14 +348,16 @@ impl Endpoint {
         let limit = worker.shared.settings.times.connect;
         let counts = worker.counts();
         counts.upstream_connections.fetch_add(1, Relaxed);
-        let tls = worker.shared.tls.upstream();
-        let connected = timeout(limit, self.open(tls.as_deref(), protocol, preamble)).await;
+        let connected = timeout(limit, self.open(worker, protocol, preamble)).await;
         let connected = match connected {
             Ok(connected) => connected.map_err(|error| ConnectError::Io(self.address, error)),
             Err(_) => Err(ConnectError::TimedOut(self.address, limit)),
         };
         if connected.is_err() {
             counts.upstream_refused.fetch_add(1, Relaxed);
+            if !self.looked_up.is_empty() {
+                doubts::raise(&self.looked_up);
+            }
         }
         connected
     }
@@ -356,12 +378,8 @@ impl Endpoint {
         begun.map_err(|error| ConnectError::Handshake(self.address, error))
     }
 
-    async fn open(
-        &self,
-        tls: Option<&UpstreamTls>,
-        protocol: &[u8],
-        preamble: &[u8],
-    ) -> std::io::Result<Stream> {
+    async fn open(&self, worker: &Worker, protocol: &[u8], preamble: &[u8]) -> std::io::Result<Stream> {
+        let tls = worker.shared.tls.upstream(&self.security)?;
         let mut tcp = TcpStream::connect(self.address).await?;
         tcp.set_nodelay(true)?;
         tcp.write_all(preamble).await?;

@@ -10,12 +10,11 @@ use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::connection_load::{StreamSlot, Upload};
+use crate::gate::Gate;
 use crate::idle_timeout::IdleTimeout;
 use crate::message::origin::clean_trailers;
-use crate::term::Term;
 
 /// Why a request's body is incomplete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,8 +53,8 @@ pub(crate) struct ReplayableBody {
     moved: Instant,
     /// The number of the try that reads. Earlier tries may still exist, and must not read any more.
     reader: u32,
-    /// What ends the call of that try. Another task may send the body, even after the answer.
-    cut: Option<(CancellationToken, Option<Arc<Term>>)>,
+    /// The gate of that try. Another task may send the body, even after the answer.
+    pub(crate) gate: Gate,
     error: Option<RequestBodyError>,
     idle: IdleTimeout,
 }
@@ -86,7 +85,7 @@ impl ReplayableBody {
             waits_for_client: false,
             moved: Instant::now(),
             reader: 0,
-            cut: None,
+            gate: Gate::default(),
             error: None,
             idle: IdleTimeout::new(limits.idle),
         })))
@@ -95,17 +94,6 @@ impl ReplayableBody {
     /// Whether another try can have the body from its beginning.
     pub(crate) fn can_replay(&self) -> bool {
         self.error.is_none() && (self.replayable || self.received == 0)
-    }
-
-    /// The next try gets nothing more once this token is cancelled, or this term is not trusted.
-    pub(crate) fn cut_by(&mut self, token: Option<CancellationToken>, term: Option<Arc<Term>>) {
-        self.cut = token.map(|token| (token, term));
-    }
-
-    fn is_cut(&self) -> bool {
-        self.cut.as_ref().is_some_and(|(token, term)| {
-            token.is_cancelled() || term.as_ref().is_some_and(|term| !term.is_trusted())
-        })
     }
 
     /// An answer has begun, so there is no other try. Frames that the current try has not read yet stay until it has.
@@ -166,7 +154,7 @@ impl ReplayableBody {
         if self.ended {
             return Poll::Ready(None);
         }
-        if self.is_cut() {
+        if ready!(self.gate.poll(cx)).is_err() {
             return Poll::Ready(Some(Err(RequestBodyError::Superseded)));
         }
         let polled = Pin::new(&mut self.incoming).poll_frame(cx);

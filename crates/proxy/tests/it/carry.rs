@@ -86,7 +86,14 @@ async fn f_2_heads_are_made_ready_for_the_next_hop() {
         answer.body.lines().skip(1).filter_map(|line| Some(line.split_once(": ")?.0)).collect();
     assert_eq!(
         names,
-        BTreeSet::from(["host", "x-end", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"])
+        BTreeSet::from([
+            "host",
+            "x-end",
+            "x-forwarded-for",
+            "x-forwarded-host",
+            "x-forwarded-proto",
+            "x-real-ip"
+        ])
     );
     assert!(answer.body.contains("x-forwarded-for: 127.0.0.1\n"), "{answer:?}");
 

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use bramah_proxy::{Instance, Limits, Mode, PolicyKind, Proxy, ProxyProtocol, Settings, Upstream, Upstreams};
+use bramah_proxy::routes::FailureStatuses;
+use bramah_proxy::{
+    Instance, Limits, Mode, PolicyKind, Proxy, ProxyProtocol, Settings, Stopped, Upstream, Upstreams,
+};
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Frame;
@@ -178,4 +181,91 @@ async fn a_grpc_stream_lives_while_its_client_sends_and_has_no_size_limit() {
         if body == "30" { Ok(()) } else { Err(format!("{body:?}")) }
     })
     .await;
+}
+
+/// A pool would keep its connections to a standby.
+#[tokio::test]
+async fn a_critical_instance_gets_no_connection_if_it_would_lose_its_old_ones() {
+    let server = Server::named("a").await;
+    let running =
+        Running::start_with(Settings::default(), &[server.address], |it| it.close_on_down = true).await;
+    let status_is = async |status| {
+        within(async { while running.client().await.get("/").await.status != status {} }).await
+    };
+    tell(&running, [(Instance::new("a").unhealthy(), server.address)]);
+    status_is(503).await;
+    tell(&running, [(Instance::new("a"), server.address)]);
+    status_is(200).await;
+}
+
+#[tokio::test]
+async fn a_500_is_no_failure_of_an_instance_with_sticky_clients_unless_that_is_asked_for() {
+    let server =
+        Server::start(false, async |_| Response::builder().status(500).body(full("")).unwrap()).await;
+    for (statuses, failures) in [(None, 0), (FailureStatuses::of([500]).ok(), 3)] {
+        let set = |it: &mut bramah_proxy::Options| {
+            (it.failure_statuses, it.affinity_cookie) = (statuses, Some("lb".into()))
+        };
+        let running = Running::start_with(Settings::default(), &[server.address], set).await;
+        let mut client = running.client().await;
+        for _ in 0..3 {
+            client.get("/").await;
+        }
+        until("all have ended", || running.figures().instances[0].in_flight == 0).await;
+        assert_eq!(running.figures().instances[0].failures, failures);
+    }
+}
+
+#[tokio::test]
+async fn a_quiet_tcp_connection_stays_until_one_side_has_closed_its_half() {
+    let silent = scripted(async |_, mut tcp: TcpStream| {
+        while let Ok(byte) = tcp.read_u8().await {
+            tcp.write_u8(byte).await.unwrap();
+        }
+        std::future::pending().await
+    })
+    .await;
+    let settings = Settings { mode: Mode::Tcp, ..impatient(|times| times.stream_idle = SHORT) };
+    let running = Running::start_with(settings, &[silent], |options| options.keep_quiet_tcp = true).await;
+    let mut tcp = TcpStream::connect(running.address()).await.unwrap();
+    tokio::time::sleep(SHORT * 3).await;
+    tcp.write_u8(7).await.unwrap();
+    assert_eq!(within(tcp.read_u8()).await.unwrap(), 7);
+    tcp.shutdown().await.unwrap();
+    until("it is closed", || running.figures().connections_now == 0).await;
+}
+
+#[tokio::test]
+async fn a_connection_that_has_rested_serves_further_requests_and_ends_with_the_proxy() {
+    let server = Server::mirror(false).await;
+    let running = Running::start(impatient(|times| times.stream_idle = SHORT), &[server.address]).await;
+    let mut client = running.client().await;
+    for path in ["/first", "/a\"b", "/third"] {
+        assert_eq!(client.get(path).await.status, 200);
+        tokio::time::sleep(SHORT * 3).await;
+    }
+    let mut eager = running.client().await;
+    eager.send(&"GET / HTTP/1.1\r\nHost: h\r\n\r\n".repeat(200)).await;
+    for _ in 0..200 {
+        assert_eq!(eager.answer().await.status, 200, "no pipelined request is lost");
+    }
+    assert_eq!(running.figures().connections, 2);
+    assert_eq!(running.proxy.stop(SHORT * 100).await, Stopped::Drained);
+}
+
+#[tokio::test]
+async fn an_upgrade_has_the_usual_spelling_and_an_answer_may_have_many_headers() {
+    let strict = scripted(async |_, mut tcp: TcpStream| {
+        let head = read_head(&mut tcp).await;
+        let many = "Link: </a>\r\n".repeat(120);
+        let answer = format!("HTTP/1.1 200 OK\r\n{many}Content-Length: {}\r\n\r\n{head}", head.len());
+        tcp.write_all(answer.as_bytes()).await.unwrap();
+    })
+    .await;
+    let running = Running::start(Settings::default(), &[strict]).await;
+    let mut client = running.client().await;
+    client.send("GET /a-b HTTP/1.1\r\nhost: h\r\nconnection: upgrade\r\nupgrade: websocket\r\nsec-websocket-key: a-b:c\r\n\r\n").await;
+    let Answer { head, body, .. } = client.answer().await;
+    assert!(body.starts_with("GET /a-b ") && body.contains("\r\nSec-WebSocket-Key: a-b:c\r\n"), "{body}");
+    assert_eq!(head.matches("link: ").count(), 120);
 }

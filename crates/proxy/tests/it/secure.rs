@@ -43,6 +43,18 @@ impl Identity {
         UpstreamTlsSettings { roots: self.file("cert.pem"), name: name.map(Arc::from) }
     }
 
+    fn client_config(&self, protocol: &[u8]) -> ClientConfig {
+        let mut roots = RootCertStore::empty();
+        roots.add(self.made.cert.der().clone()).expect("a root");
+        let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("versions")
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        config.alpn_protocols = vec![protocol.to_vec()];
+        config
+    }
+
     /// A client that trusts it and speaks this.
     async fn connect(&self, address: std::net::SocketAddr, protocol: &[u8]) -> TlsStream<TcpStream> {
         self.try_to_connect(address, protocol).await.expect("TLS")
@@ -53,15 +65,9 @@ impl Identity {
         address: std::net::SocketAddr,
         protocol: &[u8],
     ) -> std::io::Result<TlsStream<TcpStream>> {
-        let mut roots = RootCertStore::empty();
-        roots.add(self.made.cert.der().clone()).expect("a root");
-        let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .expect("versions")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        config.alpn_protocols = vec![protocol.to_vec()];
+        let config = self.client_config(protocol);
         let tcp = TcpStream::connect(address).await.expect("a connection");
+        tcp.set_nodelay(true).expect("a socket");
         let name = ServerName::try_from("localhost").expect("a name");
         within(TlsConnector::from(Arc::new(config)).connect(name, tcp)).await
     }
@@ -350,5 +356,56 @@ async fn a_check_can_use_tls_another_port_and_a_host() {
             .extend(all.iter().filter(|it| it.0 != left_out).map(|it| (it.0.into(), it.1.into())));
         let expected = if left_out.is_empty() { Health::Passing } else { Health::Critical };
         assert_eq!(probe(&instance, &check).await.health, expected, "without {left_out}");
+    }
+}
+
+#[tokio::test]
+async fn a_stray_file_does_not_stop_the_start_and_an_expired_certificate_is_reported() {
+    let (server, folder, local) = (Server::named("a").await, tempfile::tempdir().unwrap(), Identity::new());
+    let (key, mut old) = (
+        rcgen::KeyPair::generate().unwrap(),
+        rcgen::CertificateParams::new(["old.example".to_owned()]).unwrap(),
+    );
+    old.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    for (name, text) in [
+        ("a.crt", local.made.cert.pem()),
+        ("old.pem", old.self_signed(&key).unwrap().pem() + &key.serialize_pem()),
+        ("site.pem", local.made.cert.pem() + &local.made.signing_key.serialize_pem()),
+    ] {
+        std::fs::write(folder.path().join(name), text).unwrap();
+    }
+    let running = Running::start_with(Settings::default(), &[server.address], |it| {
+        it.certificates = Some(folder.path().into())
+    })
+    .await;
+    local.connect(running.address(), b"http/1.1").await;
+    let figures = running.figures();
+    let expiring = Vec::from_iter(figures.certificates.iter().map(|it| (&*it.name, it.expiring)));
+    assert_eq!(
+        (figures.tls_failing, &expiring[..]),
+        (true, &[("localhost", false), ("old.example", true)][..])
+    );
+    assert!(
+        figures
+            .prometheus()
+            .contains("certificate_expiry_timestamp_seconds{name=\"old.example\"} 1577836800\n")
+    );
+}
+
+#[tokio::test]
+async fn a_session_is_resumed_after_many_other_handshakes() {
+    let (server, local) = (Server::named("a").await, Identity::new());
+    let running =
+        Running::start(Settings { tls: Some(local.for_clients()), ..Settings::default() }, &[server.address])
+            .await;
+    let connector = TlsConnector::from(Arc::new(local.client_config(b"http/1.1")));
+    for (others, kind) in [(0, rustls::HandshakeKind::Full), (300, rustls::HandshakeKind::Resumed)] {
+        for _ in 0..others {
+            ask(&mut local.connect(running.address(), b"http/1.1").await).await;
+        }
+        let tcp = TcpStream::connect(running.address()).await.unwrap();
+        let mut client = connector.connect("localhost".try_into().unwrap(), tcp).await.unwrap();
+        ask(&mut client).await;
+        assert_eq!(client.get_ref().1.handshake_kind(), Some(kind));
     }
 }

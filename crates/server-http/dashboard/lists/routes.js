@@ -1,9 +1,9 @@
 // The route tables, or the routes of one with their instances.
 
-/** @import { Route } from "../types.js" */
+/** @import { Certificate, Route } from "../types.js" */
 import { html, useRef } from "../vendor/preact.js";
 import { read } from "../lib/api.js";
-import { count, number, readable } from "../lib/format.js";
+import { count, date, number, readable } from "../lib/format.js";
 import { link } from "../lib/paths.js";
 import { refresh, usePoll } from "../lib/poll.js";
 import { noMatch, useFilter } from "../parts/filter.js";
@@ -22,10 +22,11 @@ function All() {
 }
 
 /** @param {Route} route */
-const isDown = ({ redirect, to }) => !redirect && to.every(({ weight, serving }) => weight === 0 || serving.length === 0);
+const isDown = ({ to }) => to.length > 0 && to.every(({ weight, serving }) => weight === 0 || serving.length === 0);
 
 /** @param {Route} route */
-function targets({ redirect, to }) {
+function targets({ redirect, respond, to }) {
+  if (respond) return `a fixed response with the status ${respond}`;
   if (redirect) return html`redirect to <code>${redirect}</code>`;
   const total = to.reduce((sum, { weight }) => sum + weight, 0);
   return to.map(({ description, service, weight }) => html`<div>
@@ -42,6 +43,18 @@ const instances = ({ to }) => to.map(({ serving }) => html`<div>
   </span>
 </div>`);
 
+/** @param {number | null} seconds */
+const when = (seconds) => (seconds === null ? "" : date(1000 * seconds));
+
+/** @param {Certificate[]} all */
+const certificateTable = (all) => table(all, ({ name, next_order }) => `${name} ${next_order}`, [
+  ["Certificate", ({ name }) => html`<b>${name}</b>`],
+  ["State", ({ state }) => html`<span class="dot ${state === "valid" || state === "ordering" ? "well" : "bad"}">${state}</span>`],
+  ["Expires", ({ expires }) => when(expires)],
+  ["Next order", ({ next_order }) => when(next_order)],
+  ["Last error", ({ error }) => error ?? ""],
+]);
+
 /** @param {{ name: string }} props */
 function One({ name }) {
   const { filter, field } = useFilter("Host, path, service…", refresh);
@@ -49,21 +62,25 @@ function One({ name }) {
   const wanted = useRef(filter);
   wanted.current = filter;
   const all = html`<a href=${link("routes")}>All tables</a>`;
-  return live(usePoll(name, () => read("routes/", name, { filter: wanted.current })), ({ error, count: total, routes }) => {
+  return live(usePoll(name, () => read("routes/", name, { filter: wanted.current })), ({ error, count: total, routes, certificates }) => {
     if (error) return headline(`${name} is invalid, so proxies keep their previous table.`, readable(error), "bad");
     const down = routes.filter(isDown).length;
-    const trouble = down > 0 ? `, ${number(down)} without an instance` : "";
+    const failing = certificates.filter(({ state, error: last }) => last || state.startsWith("expir")).length;
+    const trouble = (down > 0 ? `, ${number(down)} without an instance` : "")
+      + (failing > 0 ? `, and ${count(failing, "certificate")} with a problem` : "");
     return html`
-      ${headline(`${name} has ${count(total, filter ? "matching route" : "route")}${trouble}.`, all, down > 0 ? "warn" : "well")}
+      ${headline(`${name} has ${count(total, filter ? "matching route" : "route")}${trouble}.`, all, trouble ? "warn" : "well")}
       ${field}
       ${table(routes, (route) => route.name, [
-        ["Host", ({ host }) => html`<b>${host || "*"}</b>`],
-        ["Path", ({ path }) => html`<code>${readable(path) || "/"}</code>`],
+        ["Host", ({ hosts, name: own }) => html`<b>${hosts.length === 0 ? `TCP: ${own}` : hosts.map((host) => host || "*").join(", ")}</b>`],
+        ["Path", ({ hosts, path, exact }) => hosts.length > 0 && html`${exact && "only "}<code>${readable(path) || "/"}</code>`],
         ["To", targets],
+        ["Guards", ({ guards }) => guards.join(", ")],
         ["Instances", instances],
       ])}
       ${filter && total === 0 && noMatch()}
-      ${total > routes.length && html`<p class="soft">These are the first ${number(routes.length)}. Use the filter to find others.</p>`}`;
+      ${total > routes.length && html`<p class="soft">These are the first ${number(routes.length)}. Use the filter to find others.</p>`}
+      ${certificates.length > 0 && certificateTable(certificates)}`;
   });
 }
 

@@ -1,6 +1,7 @@
 //! The route tables of proxies.
 
 use bramah_machine::{NodeKind, Path, Permissions, State};
+use bramah_routes::internal::{Record, Summary, certificates_of, is_record};
 use bramah_routes::{Backend, DIRECTORY, Table, from_stored};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -41,6 +42,21 @@ struct RouteTable {
     count: usize,
     /// The first 200 of them.
     routes: Vec<ShownRoute>,
+    /// The first 200 certificates whose name passes the filter and that the caller may read. Those with a problem come first.
+    certificates: Vec<ShownCertificate>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ShownCertificate {
+    name: String,
+    /// `valid`, `expiring` or `expired`; or, before the first certificate, `ordering` or `failing`.
+    state: String,
+    /// In seconds since 1970.
+    expires: Option<u64>,
+    /// The same; null if it was stored by hand.
+    next_order: Option<u64>,
+    /// The last error since it was issued.
+    error: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -48,8 +64,16 @@ struct ShownRoute {
     name: String,
     /// Empty for all hosts.
     host: String,
+    /// All its hosts. A TCP route has none.
+    hosts: Vec<String>,
     path: String,
+    /// Whether it matches only this path.
+    exact: bool,
     redirect: Option<String>,
+    /// The keys by which it may refuse a client, such as `allow` or `basic_auth`.
+    guards: Vec<String>,
+    /// The status of its fixed response.
+    respond: Option<u16>,
     to: Vec<ShownTarget>,
 }
 
@@ -80,7 +104,12 @@ async fn show(call: Call, RouteOptions { filter }: RouteOptions, (): ()) -> Resu
             Err(error) => return Ok(RouteTable { error: Some(error.to_string()), ..RouteTable::default() }),
         };
         let passes = |route: &&bramah_routes::Route| {
-            [&*route.name, &route.host, &route.path].iter().any(|text| text.contains(&filter))
+            route
+                .hosts
+                .iter()
+                .map(|host| &**host)
+                .chain([&*route.name, &route.path])
+                .any(|text| text.contains(&filter))
                 || route.to.iter().any(|target| target.backend.to_string().contains(&filter))
         };
         let target = |bramah_routes::Target { backend, weight, .. }: &bramah_routes::Target| ShownTarget {
@@ -96,7 +125,11 @@ async fn show(call: Call, RouteOptions { filter }: RouteOptions, (): ()) -> Resu
         let shown = |route: &bramah_routes::Route| ShownRoute {
             name: route.name.to_string(),
             host: route.host.clone(),
+            hosts: route.hosts.clone(),
             path: route.path.clone(),
+            exact: route.is_exact,
+            guards: route.guards().into_iter().map(str::to_owned).collect(),
+            respond: route.respond.as_ref().map(|page| page.status.as_u16()),
             redirect: route.redirect.as_ref().map(|redirect| redirect.template.clone()),
             to: route.to.iter().map(target).collect(),
         };
@@ -105,9 +138,33 @@ async fn show(call: Call, RouteOptions { filter }: RouteOptions, (): ()) -> Resu
             error: None,
             count: routes.clone().count(),
             routes: routes.take(SHOWN).map(shown).collect(),
+            certificates: certificates(&permissions, &call.path[1..], &filter),
         })
     });
     reading.await
+}
+
+fn certificates(permissions: &Permissions<'_>, table: &str, filter: &str) -> Vec<ShownCertificate> {
+    let (directory, now) =
+        (certificates_of(table), std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+    let read = |file: String| {
+        let contents = permissions
+            .read(&Path::parse(&format!("{directory}/{file}")).ok()?)
+            .ok()?
+            .contents()
+            .ok()?
+            .contents;
+        let Summary { name, state, expires, next_order, error, .. } =
+            Record::decode(&contents).ok()?.summary(&file, now)?;
+        Some(ShownCertificate { name, state: state.to_owned(), expires, next_order, error })
+    };
+    let files = children(permissions, &directory, NodeKind::File).unwrap_or_default();
+    let mut all = Vec::from_iter(
+        files.into_iter().filter(|file| is_record(file) && file.contains(filter)).filter_map(read),
+    );
+    all.sort_by_key(|it| it.state == "valid" && it.error.is_none());
+    all.truncate(SHOWN);
+    all
 }
 
 fn serving(state: &State, permissions: &Permissions<'_>, backend: &Backend) -> Option<Vec<String>> {

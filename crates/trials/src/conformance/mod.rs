@@ -15,6 +15,8 @@ mod java_client;
 mod movable_address;
 mod patroni;
 mod regions;
+mod pebble;
+mod acme;
 mod go_tests;
 mod vitess;
 mod kubernetes_tests;
@@ -65,6 +67,8 @@ const SUITES: &[Suite] = &[
     Suite { name: "python-etcd3", run: python_clients::etcd3, cost: Cost::Small },
     Suite { name: "rust-client", run: rust_client::run, cost: Cost::Small },
     Suite { name: "java-client", run: java_client::run, cost: Cost::Small },
+    Suite { name: "acme", run: acme::run, cost: Cost::Large },
+    Suite { name: "patroni-pool", run: patroni::behind_the_proxy, cost: Cost::Large },
     Suite { name: "vitess", run: vitess::run, cost: Cost::Large },
     Suite { name: "patroni-move", run: patroni::moved, cost: Cost::Large },
     Suite { name: "patroni", run: patroni::run, cost: Cost::Large },

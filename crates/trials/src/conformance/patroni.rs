@@ -1,7 +1,7 @@
-//! Patroni with two real PostgreSQL servers on three replicas: the leader of the cell fails, and then the primary.
+//! Patroni with real PostgreSQL servers on three replicas: the leader of the cell fails, and then the primary.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -35,7 +35,7 @@ struct Servers {
     postgres: PathBuf,
     /// For each server, the address of Patroni's API and that of PostgreSQL.
     addresses: Vec<String>,
-    processes: [Option<Process>; 2],
+    processes: [Option<Process>; 3],
 }
 
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
@@ -173,6 +173,58 @@ pub(super) fn between_regions(setting: &Setting, tally: &mut Tally) -> Result<()
     Ok(())
 }
 
+/// A pool of connections goes through the proxy to whichever of three servers is the primary, and that crashes.
+pub(super) fn behind_the_proxy(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    if let Store::Etcd(_) = setting.store {
+        tally.leave_out(&[("the proxy", "it is a command of Bramah")]);
+        return Ok(());
+    }
+    let (mut servers, cluster, front) =
+        (Servers::install(setting)?, setting.cluster(3)?, free_addresses(1)?.remove(0));
+    servers.configure(&cluster)?;
+    let cell = format!("--addresses {}", cluster.address(0));
+    for (server, role) in ["primary", "replica", "replica"].into_iter().enumerate() {
+        tally.step("a server starts, and is registered", || {
+            servers.start(server)?;
+            servers.is(server, role)?;
+            let [check, postgres] = [0, 1].map(|index| port(&servers.addresses[2 * server + index]));
+            setting.bramah(&format!(
+                "{cell} service register pg server-{server} --address 127.0.0.1 --port {postgres} --check-http /primary \
+                 --check-port {check} --interval 1s"
+            ))
+        })?;
+    }
+    servers.sql(0, "create table rows (number int)")?;
+    let start = |program: &Path, line: String, log: &str| {
+        let mut command = isolated(program, &setting.folder);
+        command.args(line.split(' '));
+        Process::start(command, &setting.folder.join(log), Output::Log)
+    };
+    let _checker = start(setting.store.program(), format!("{cell} service check --all"), "checker.log")?;
+    let _proxy = start(
+        setting.store.program(),
+        format!("{cell} proxy --mode tcp --service pg --close-on-down --listen {front}"),
+        "proxy.log",
+    )?;
+    fs::copy(setting.source("pool.py"), setting.folder.join("pool.py"))?;
+    let _pool = start(&servers.python, format!("pool.py {}", port(&front)), "pool.log")?;
+    let all_write_at = |ports: &[&str]| {
+        within(120, || {
+            let log = programs::read(&setting.folder.join("pool.log"));
+            let round = log.lines().last().unwrap_or_default();
+            ensure!(
+                ports.iter().any(|port| round == [*port; 12].join(" ")),
+                "the last round of the pool: {round}"
+            );
+            Ok(())
+        })
+    };
+    let [first, second, third] = [1, 3, 5].map(|index| port(&servers.addresses[index]));
+    tally.step("all twelve connections write at the primary", || all_write_at(&[first]))?;
+    servers.processes[0] = None;
+    tally.step("after its crash, all twelve write at the next one", || all_write_at(&[second, third]))
+}
+
 impl Servers {
     fn install(setting: &Setting) -> Result<Self> {
         let mut probe = isolated("unshare", &setting.folder);
@@ -186,8 +238,8 @@ impl Servers {
             folder: setting.folder.clone(),
             postgres: setting.debian("postgresql", newest_postgres)?,
             python: setting.python("patroni")?,
-            addresses: free_addresses(4)?,
-            processes: [None, None],
+            addresses: free_addresses(6)?,
+            processes: [None, None, None],
         })
     }
 

@@ -111,3 +111,11 @@ pub(super) fn read_system_roots(path: &Path) -> Result<RootCertStore, TlsError> 
     let (added, _) = roots.add_parsable_certificates(certificates(path, "root certificates")?);
     if added == 0 { Err(TlsError::NoSystemRoots) } else { Ok(roots) }
 }
+
+/// Reads the authorities that this system trusts, or those in the file that `SSL_CERT_FILE` names.
+///
+/// # Errors
+/// If there are none.
+pub fn system_authorities() -> Result<RootCertStore, TlsError> {
+    read_system_roots(&system_roots().ok_or(TlsError::NoSystemRoots)?)
+}

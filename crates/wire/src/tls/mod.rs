@@ -30,7 +30,7 @@ pub use connecting::ConnectSettings;
 pub use connection_error::TlsRefusal;
 pub use encrypted_transport::TlsTransport;
 pub use file_error::TlsError;
-pub use files::{certificates, private_key, roots};
+pub use files::{certificates, private_key, roots, system_authorities};
 pub use members::member_name;
 pub use renewal::{CHECK_AGAIN, FileStamps, Renewed};
 pub use unverified::connect_unverified;

@@ -86,6 +86,8 @@ pub(crate) struct RequestHead<'a> {
     pub(crate) forwarded: &'a Forwarded,
     /// Where to send interim responses.
     pub(crate) interim: Option<&'a InterimResponses>,
+    /// Whether names are spelt like `Content-Type`.
+    pub(crate) title_case: bool,
 }
 
 /// The task that sends the rest of a request.
@@ -152,9 +154,12 @@ impl Connection {
         body: Option<&SharedBody>,
         stall: Duration,
     ) -> Result<Response<IncomingBody>, Error> {
-        let RequestHead { head, forwarded, interim } = request;
+        let RequestHead { head, forwarded, interim, title_case } = request;
         let Sending::Done(writer) = &mut self.sending else { return Err(Error::Closed) };
         writer.begin(head, forwarded);
+        if title_case {
+            writer.capitalize();
+        }
         // When a body is sent again, it may have no more data, but its end must still be sent.
         let answer = if body.is_none() {
             writer.send(&[]).await?;

@@ -100,6 +100,23 @@ impl Writer {
         self.bytes.extend_from_slice(b"\r\n");
     }
 
+    /// Spells the names of the head as their standards do, because some servers compare them literally.
+    pub(super) fn capitalize(&mut self) {
+        for line in self.bytes.split_mut(|byte| *byte == b'\n').skip(1) {
+            for word in line
+                .split_mut(|byte| *byte == b':')
+                .take(1)
+                .flat_map(|name| name.split_mut(|byte| *byte == b'-'))
+            {
+                match word {
+                    _ if word == b"websocket" => word.copy_from_slice(b"WebSocket"),
+                    [first, ..] => first.make_ascii_uppercase(),
+                    [] => {}
+                }
+            }
+        }
+    }
+
     fn add_headers<'a>(&mut self, headers: impl Iterator<Item = (&'a HeaderName, &'a HeaderValue)>) {
         for (name, value) in headers {
             self.bytes.extend_from_slice(name.as_str().as_bytes());

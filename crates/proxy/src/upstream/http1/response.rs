@@ -62,8 +62,10 @@ pub(super) struct ResponseHead {
     reason: Option<ReasonPhrase>,
 }
 
-/// The most headers of an answer, as in `hyper`. They are parsed on the stack.
+/// The most headers that are parsed on the stack, and the most trailers.
 const MOST_HEADERS: usize = 100;
+/// The most headers of an answer.
+const MANY_HEADERS: usize = 1_000;
 /// The size of a read when the length of the answer is unknown.
 const USUAL_READ: usize = 8 * 1024;
 /// A head is read into the rest of the buffer if that has at least this size.
@@ -103,12 +105,23 @@ fn name_and_value(
 
 impl ResponseHead {
     fn parse(bytes: &Bytes) -> Result<Self, Error> {
-        let mut headers = [const { MaybeUninit::uninit() }; MOST_HEADERS];
+        match Self::parse_into(bytes, &mut [const { MaybeUninit::uninit() }; MOST_HEADERS]) {
+            Err(Error::Head(httparse::Error::TooManyHeaders)) => {
+                Self::parse_into(bytes, &mut Box::new_uninit_slice(MANY_HEADERS))
+            }
+            parsed => parsed,
+        }
+    }
+
+    fn parse_into<'a>(
+        bytes: &'a Bytes,
+        headers: &mut [MaybeUninit<httparse::Header<'a>>],
+    ) -> Result<Self, Error> {
         let mut answer = httparse::Response::new(&mut []);
         let mut parser = httparse::ParserConfig::default();
         // RFC 9112 §5.1: a proxy removes the space.
         parser.allow_spaces_after_header_name_in_responses(true);
-        parser.parse_response_with_uninit_headers(&mut answer, bytes, &mut headers)?;
+        parser.parse_response_with_uninit_headers(&mut answer, bytes, headers)?;
         let status = StatusCode::from_u16(answer.code.unwrap_or_default()).map_err(http::Error::from)?;
         let reason = || ReasonPhrase::try_from(answer.reason.unwrap_or_default().as_bytes()).ok();
         let mut head = ResponseHead {

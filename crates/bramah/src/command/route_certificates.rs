@@ -1,0 +1,164 @@
+//! `bramah route cert`: the certificates that the proxies of a table share.
+
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use bramah_client::tls::CertificateFiles;
+use bramah_client::{Client, Error};
+use bramah_proxy::StoreKey;
+use bramah_proxy::internal::{opens, seal_files};
+use bramah_proxy::routes::DIRECTORY;
+use bramah_proxy::routes::internal::{Record, Summary, certificates_of, file_of_given, is_record};
+use bramah_server::TokenKey;
+use bramah_server::backup::utc_text;
+use serde_json::{Value, json};
+
+use super::table;
+use crate::cli::RouteCertCommand;
+use crate::output::Failure;
+
+/// Reads the key file of the proxies, which has the form and needs the protection of a key for tokens.
+pub(super) fn store_key(file: &Path) -> Result<StoreKey, Failure> {
+    let unusable = |problem: String| match file.exists() {
+        true => Failure::usage(problem),
+        false => Failure::usage(problem)
+            .with_next("use the file of the other proxies, or create the first one with `bramah token key`"),
+    };
+    TokenKey::read(file).map_err(|error| unusable(error.to_string()))?;
+    std::fs::read(file).map(|secret| StoreKey::new(&secret)).map_err(|error| unusable(error.to_string()))
+}
+
+pub(super) async fn run(client: &Client, command: RouteCertCommand) -> Result<(String, Value), Failure> {
+    let (RouteCertCommand::List { table }
+    | RouteCertCommand::Put { table, .. }
+    | RouteCertCommand::Retry { table, .. }
+    | RouteCertCommand::Remove { table, .. }) = &command;
+    if let Err(Error::NotFound { .. }) = client.stat(format!("{DIRECTORY}/{table}")).await {
+        return Err(Error::NotFound {
+            message: format!("there is no table {table}; see `bramah route list`"),
+        }
+        .into());
+    }
+    match command {
+        RouteCertCommand::List { table } => list(client, &table).await,
+        RouteCertCommand::Put { table, tls_cert, tls_key, acme_key_file } => {
+            let files = CertificateFiles { key: tls_key.unwrap_or(tls_cert.clone()), certificates: tls_cert };
+            put(client, &table, &files, &store_key(&acme_key_file)?).await
+        }
+        RouteCertCommand::Retry { table, name } => {
+            let (mut record, generation) = get(client, &table, &name).await?;
+            let no_failure = || {
+                Failure::refused(format!(
+                    "no order for {name} has failed; see `bramah route cert list {table}`"
+                ))
+            };
+            record.setback.as_mut().ok_or_else(no_failure)?.retry_at = 0;
+            set(client, &table, &name, &record, generation).await?;
+            Ok((format!("the order for {name} is tried again now"), json!({ "retried": name })))
+        }
+        RouteCertCommand::Remove { table, name } => {
+            for file in [file_of_given(&name), name.clone()] {
+                let (record, generation) = get(client, &table, &file).await?;
+                if record.certificate.is_some() {
+                    // A proxy would bring back a file that is just gone.
+                    set(client, &table, &file, &record.replaced(None, 0), generation).await?;
+                    return Ok((format!("removed the certificate {name}"), json!({ "removed": name })));
+                }
+            }
+            Err(Error::NotFound {
+                message: format!("there is no certificate {name}; see `bramah route cert list {table}`"),
+            }
+            .into())
+        }
+    }
+}
+
+fn now() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
+
+fn time(seconds: Option<u64>) -> String {
+    seconds.map_or_else(|| "-".to_owned(), |seconds| utc_text(seconds.saturating_mul(1_000)))
+}
+
+/// A record, and the generation of its file if that exists.
+async fn get(client: &Client, table: &str, file: &str) -> Result<(Record, Option<u64>), Error> {
+    match client.get(format!("{}/{file}", certificates_of(table))).await {
+        Err(Error::NotFound { .. }) => Ok(Default::default()),
+        read => read
+            .map(|it| (Record::decode(&it.contents).unwrap_or_default(), Some(it.stat.content_generation))),
+    }
+}
+
+async fn set(
+    client: &Client,
+    table: &str,
+    file: &str,
+    record: &Record,
+    generation: Option<u64>,
+) -> Result<(), Error> {
+    let write = client.set(format!("{}/{file}", certificates_of(table)), record.encode()).parents();
+    if generation.is_some() { write.if_generation(generation) } else { write.if_absent() }.await.map(drop)
+}
+
+async fn all(client: &Client, table: &str) -> Result<Vec<(String, Record)>, Error> {
+    let entries = match client.list(certificates_of(table)).await {
+        Err(Error::NotFound { .. }) => Vec::new(),
+        listed => listed?,
+    };
+    let mut records = Vec::new();
+    for entry in entries.into_iter().filter(|entry| is_record(&entry.name)) {
+        let (record, _) = get(client, table, &entry.name).await?;
+        records.push((entry.name, record));
+    }
+    Ok(records)
+}
+
+async fn list(client: &Client, name: &str) -> Result<(String, Value), Failure> {
+    let summaries = Vec::from_iter(
+        all(client, name).await?.iter().filter_map(|(file, record)| record.summary(file, now())),
+    );
+    let (mut rows, mut errors) = (table::new(["name", "state", "expires", "next order"]), String::new());
+    for Summary { name, state, expires, next_order, error, .. } in &summaries {
+        let next = if expires.is_some() && next_order.is_none() {
+            "never, it was given".to_owned()
+        } else {
+            time(next_order.map(|at| at.max(now())))
+        };
+        rows.add_row([name.clone(), state.to_string(), time(*expires), next]);
+        errors
+            .extend(error.iter().map(|error| format!("\n{name}: {}", error.replace(char::is_control, " "))));
+    }
+    let text = if summaries.is_empty() {
+        format!("the table {name} has no certificates")
+    } else {
+        format!("{}{errors}", rows.trim_fmt())
+    };
+    Ok((text, json!({ "table": name, "certificates": summaries })))
+}
+
+async fn put(
+    client: &Client,
+    table: &str,
+    files: &CertificateFiles,
+    key: &StoreKey,
+) -> Result<(String, Value), Failure> {
+    let certificate = seal_files(files, key).map_err(|error| Failure::usage(error.to_string()))?;
+    let (names, expires, file) =
+        (certificate.names.clone(), certificate.not_after, file_of_given(&certificate.names[0]));
+    if expires <= now() {
+        return Err(Failure::usage(format!("the certificate has expired at {}", time(Some(expires)))));
+    }
+    // One such file would keep all proxies from ordering.
+    let others = Vec::from_iter(all(client, table).await?.into_iter().filter_map(|(_, it)| it.certificate));
+    if !others.is_empty() && !others.iter().any(|other| opens(key, other)) {
+        return Err(Failure::usage(format!(
+            "the certificates of {table} were encrypted with another key file; give that of its proxies"
+        )));
+    }
+    let (before, generation) = get(client, table, &file).await?;
+    set(client, table, &file, &before.replaced(Some(certificate), now()), generation).await?;
+    let text =
+        format!("stored the certificate for {}, which expires at {}", names.join(", "), time(Some(expires)));
+    Ok((text, json!({ "table": table, "names": names, "expires": expires })))
+}
