@@ -38,8 +38,8 @@ pub(crate) struct ConnectionState {
     stall_limit: AtomicU64,
     /// Whether it is a tunnel, which carries something other than HTTP and ends each direction separately.
     tunnel: AtomicBool,
-    /// Whether hyper serves it as HTTP/1, with buffers that an idle connection can do without.
-    has_buffers: AtomicBool,
+    /// Whether hyper serves it as HTTP/1, and can give it back while it is idle, which frees the buffers.
+    can_rest: AtomicBool,
     /// Whether it gives them up right after the next answer, because its client does not seem to be busy.
     rests_at_once: AtomicBool,
     /// The number of complete requests that have come; `u64::MAX` before the first, and within one.
@@ -150,7 +150,7 @@ impl ConnectionState {
             held: HeldAnswers::new(now),
             stall_limit: AtomicU64::new(0),
             tunnel: AtomicBool::new(false),
-            has_buffers: AtomicBool::new(false),
+            can_rest: AtomicBool::new(false),
             rests_at_once: AtomicBool::new(true),
             received: AtomicU64::new(u64::MAX),
             begins_rest: AtomicBool::new(false),
@@ -196,7 +196,7 @@ impl ConnectionState {
         let is_busy = self.is_answering()
             || self.blocked.load(Relaxed)
             || self.received.load(Relaxed) != self.requests();
-        self.has_buffers.load(Relaxed)
+        self.can_rest.load(Relaxed)
             && !(is_busy || self.is_tunnel() || self.drains.load(Relaxed))
             && (self.rests_at_once.load(Relaxed) || self.has_paused())
     }
@@ -215,8 +215,8 @@ impl ConnectionState {
         self.received.store(requests.unwrap_or(u64::MAX), Relaxed);
     }
 
-    pub(crate) fn set_has_buffers(&self, has_buffers: bool) {
-        self.has_buffers.store(has_buffers, Relaxed);
+    pub(crate) fn set_can_rest(&self, can_rest: bool) {
+        self.can_rest.store(can_rest, Relaxed);
     }
 
     pub(crate) fn set_begins_rest(&self, begins_rest: bool) {

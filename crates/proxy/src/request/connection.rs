@@ -176,7 +176,7 @@ async fn serve_requests(
     let client = Arc::clone(client);
     let service = service_fn(move |request| handle(Arc::clone(&client), request));
     let mut connection = http.serve_connection(TokioIo::new(stream), service).with_upgrades();
-    state.set_has_buffers(true);
+    state.set_can_rest(true);
     run(
         Pin::new(&mut connection),
         |connection| connection.graceful_shutdown(),
@@ -212,7 +212,7 @@ async fn run<T, E, C: Future<Output = Result<T, E>>>(
                 }
                 // An idle connection ends at once. One that still reads a body ends after that, and for good.
                 Notice::Rest => {
-                    state.set_has_buffers(false);
+                    state.set_can_rest(false);
                     state.set_begins_rest(true);
                     shut_down(connection.as_mut());
                     let ended = connection.as_mut().poll(cx);

@@ -42,6 +42,10 @@ pub(crate) fn handle(
     let mut in_flight = InFlight::new(&client);
     client.worker.counts().requests.fetch_add(1, Relaxed);
     let (mut head, body) = request.into_parts();
+    if head.extensions.get::<OnUpgrade>().is_some() {
+        // When hyper ends, it would give the connection to this upgrade, even if that was declined.
+        client.state.set_can_rest(false);
+    }
     if !body.is_end_stream() {
         // hyper may hold a part of the body even after the answer.
         client.state.set_rests_at_once(false);

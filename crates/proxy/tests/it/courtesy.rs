@@ -1,6 +1,7 @@
 //! What clients and instances say in ways of their own, and is understood all the same.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bramah_proxy::Settings;
 use bytes::Bytes;
@@ -64,6 +65,8 @@ async fn upgrades_that_nobody_wants_are_plain_requests() {
         client.send("GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: TLS/1.2\r\n\r\n").await;
         let answer = client.answer().await;
         assert!(answer.status == 200 && !answer.body.contains("upgrade"), "{answer:?}");
+        // The connection must outlast being idle.
+        tokio::time::sleep(Duration::from_millis(50)).await;
         client
             .send("POST / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Length: 1\r\n\r\nx")
             .await;
