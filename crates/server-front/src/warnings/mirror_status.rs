@@ -10,9 +10,6 @@ use bramah_wire::mirrors::mirror_status::State as MirrorState;
 /// The topic of warnings about mirrors.
 pub const TOPIC: &str = "mirror";
 
-/// The topic of warnings about withheld locks.
-pub const LOCKS: &str = "locks";
-
 /// A mirror that works is confirmed every second.
 const MAX_AGE_MS: u64 = 30_000;
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bramah_cell::backup::utc_text;
 use bramah_cell::{Cell, WallClock};
-use bramah_wire::diagnosis::{ANONYMOUS, PLAIN_TEXT, REPAIR};
+use bramah_wire::diagnosis::{ANONYMOUS, LOCKS, PLAIN_TEXT, REPAIR};
 use bramah_wire::tls::{TlsError, roots, server_config};
 use bramah_wire::v1::Warning;
 use parking_lot::Mutex;
@@ -51,7 +51,7 @@ pub(crate) const TOPICS: [&str; 15] = [
     REPAIR,
     DELETED_FOLDER,
     mirror_status::TOPIC,
-    mirror_status::LOCKS,
+    LOCKS,
     move_status::TOPIC,
 ];
 
@@ -102,7 +102,7 @@ impl Warnings {
         all.extend(about(backups::TOPIC, self.backups.warnings(cell)));
         if cell.leadership().borrow().here {
             all.extend(about(mirror_status::TOPIC, cell.read(mirror_status::warnings)));
-            all.extend(about(mirror_status::LOCKS, cell.read(mirror_status::about_locks)));
+            all.extend(about(LOCKS, cell.read(mirror_status::about_locks)));
             let problem = cell.read(move_status::of).map(|it| it.problem).filter(|it| !it.is_empty());
             all.extend(about(move_status::TOPIC, problem));
         }

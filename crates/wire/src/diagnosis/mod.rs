@@ -30,6 +30,9 @@ pub const ANONYMOUS: &str = "anonymous";
 /// The topic of the notice that a replica has repaired its data folder.
 pub const REPAIR: &str = "repair";
 
+/// The topic of warnings about withheld locks. A wait ends by itself, and a fail-over has a warning of its own.
+pub const LOCKS: &str = "locks";
+
 /// Whether a warning needs action soon. Plain text and anonymous access do not, because many cells have them on purpose.
 /// Neither does a repair that is done.
 pub fn is_urgent(about: &str) -> bool {
@@ -103,7 +106,8 @@ fn own_problems(replica: &Replica) -> Vec<Problem> {
         problems.push(Problem::new(severity, what, advice).about(Some(number)));
     };
     for warning in status.warnings.iter().filter(|warning| is_urgent(&warning.about)) {
-        add(Severity::Degraded, format!("replica {number}: {}", warning.text), "");
+        let severity = if warning.about == LOCKS { Severity::Notice } else { Severity::Degraded };
+        add(severity, format!("replica {number}: {}", warning.text), "");
     }
     if replica.lag > MAX_LAG {
         let what = format!("replica {number} lacks {} log entries", replica.lag);

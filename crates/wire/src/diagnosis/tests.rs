@@ -125,13 +125,14 @@ fn clients_and_members_give_a_problem_the_same_severity() {
     let warning = |about: &str| Warning { about: about.to_owned(), text: format!("about {about}") };
     cell.status(1).sync_us = Some(80_000);
     cell.status(1).applied_index = MAX_LAG + 1;
-    cell.status(1).warnings = vec![warning(PLAIN_TEXT), warning("backup")];
+    cell.status(1).warnings = vec![warning(PLAIN_TEXT), warning(LOCKS), warning("backup")];
     cell.status(2).trouble = "the disk is full".to_owned();
     cell.status(2).applied_index = 1;
     let expected = [
         (Degraded, "replica 1: about backup"),
         (Degraded, "replica 2: the disk is full"),
         (Degraded, "replica 3 lacks 10001 log entries"),
+        (Notice, "replica 1: about locks"),
         (Notice, "the disk of replica 1 takes 80 ms for a sync"),
     ];
     assert_eq!(found(&cell.seen_by_client(&[])), expected);
