@@ -9,7 +9,7 @@ test("the page of cells says why a mirror is not being updated", async (t) => {
   const place = { target: { path: "/copy" }, cell: "east", source: { path: "/config" } };
   const mirror = { ...place, state: "interrupted", revision: 42, age_ms: 600_000, trouble: "no answer in time" };
   const page = await open(t, "#/cells");
-  await page.route(/v1.mirrors/, (route) => route.fulfill({ json: { mirrors: [mirror] } }));
+  await page.route(/v1.mirrors/, (route) => route.fulfill({ json: { mirrors: [mirror], followers: [] } }));
   await sees(page, "main", /copy.*config in east.*interrupted No answer in time.*42.*10 min/);
 });
 

@@ -393,22 +393,23 @@ fn a_proxy_is_stale_while_it_is_denied_its_election_and_then_finds_the_next_lead
 fn a_strict_proxy_pauses_a_connection_while_the_cell_is_silent_and_then_resumes_it() {
     let (cell, listener) = (ProcessCell::start(1), TcpListener::bind("127.0.0.1:0").unwrap());
     let _leader = elect(&cell, &listener.local_addr().unwrap().port().to_string());
-    let relay = Proxy::start(&cell, &["--mode", "tcp", "--to", &cell.layout.addresses()]);
     let flags = ["--mode", "tcp", "--leader", "/db", "--strict", "--admin", "127.0.0.1:0"];
-    let proxy = Proxy::start_at(&relay.address("listen").to_string(), &flags);
+    let proxy = Proxy::start(&cell, &flags);
     until(true, || get(proxy.address("admin"), "h", "/ready").contains(" 200 "));
     let mut client = TcpStream::connect(proxy.address("listen")).unwrap();
     let (mut primary, _) = listener.accept().unwrap();
-    kill_process(Pid::from_child(&relay.child), Signal::STOP).unwrap();
+    cell.replicas[0].signal(Signal::STOP);
     primary.set_read_timeout(Some(std::time::Duration::from_millis(300))).unwrap();
+    let limit = Instant::now() + PATIENCE;
     loop {
+        assert!(Instant::now() < limit, "the connection was not paused");
         client.write_all(b"x").unwrap();
         match primary.read(&mut [0]) {
             Ok(count) => assert_eq!(count, 1, "the connection was closed"),
             Err(_) => break,
         }
     }
-    kill_process(Pid::from_child(&relay.child), Signal::CONT).unwrap();
+    cell.replicas[0].signal(Signal::CONT);
     primary.set_read_timeout(Some(PATIENCE)).unwrap();
     primary.read_exact(&mut [0]).expect("the byte that was held back");
 }

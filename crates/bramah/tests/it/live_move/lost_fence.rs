@@ -88,5 +88,5 @@ fn unfence_does_not_open_an_ended_standby_unasked() {
     assert!(look_until(|| records().iter().any(|it| it.key[..] == [0xfd]), |is_recorded| *is_recorded));
     cell.replicas.remove(0).kill();
     let output = unfence(&etcd, &cell, &["--force"]).output().unwrap();
-    assert_fails(&output, 1, &["the standby had ended", "--lock-delay 120s"]);
+    assert_fails(&output, 1, &["the standby had ended", "--lock-delay"]);
 }

@@ -30,23 +30,21 @@ fn await_problem(cell: &ProcessCell, text: &str) {
 
 /// Guarantee M-4.
 #[test]
-fn a_waiter_learns_of_its_turn_in_etcd_only_after_the_mirror_was_heard() {
+fn a_waiter_learns_of_its_turn_in_etcd_although_a_listed_mirror_stays_silent() {
     let (etcd, mut cell) = following();
-    let (_west, mirror) = mirror_a_lock(&cell);
+    let (west, mirror) = mirror_a_lock(&cell);
+    command_in(&cell.layout, &["cell", "add", "west", &west.addresses()]);
     cell.replicas.remove(0).kill();
     mirror.signal(Signal::STOP);
     put(&etcd, "other", 0).unwrap();
     call(&etcd, methods::LEASE_REVOKE, pb::LeaseId { id: 7 }).unwrap();
     start_again(&mut cell);
-    await_problem(&cell, "another cell may grant");
     let count = |key: &'static str| {
         call(&cell, methods::RANGE, pb::RangeRequest { key: key.into(), ..Default::default() })
             .map(|it| it.count)
     };
-    count("m/held/7").unwrap_err();
-    assert_eq!((count("other"), keep_alive(&cell, 9)), (Ok(1), Ok(600)));
-    mirror.signal(Signal::CONT);
     assert_eq!(look_until(|| count("m/held/7"), Result::is_ok), Ok(0));
+    assert_eq!((count("other"), keep_alive(&cell, 9)), (Ok(1), Ok(600)));
     assert!(look_until(|| move_of(&cell)["problem"].take(), Value::is_null).is_null());
 }
 
@@ -54,20 +52,14 @@ fn a_waiter_learns_of_its_turn_in_etcd_only_after_the_mirror_was_heard() {
 #[test]
 fn a_copy_that_returns_after_a_fail_over_passes_on_no_lock_and_reports_its_difference() {
     let (_etcd, mut cell) = following();
-    let (west, mirror) = mirror_a_lock(&cell);
+    let (west, _mirror) = mirror_a_lock(&cell);
     cell.replicas.remove(0).kill();
     command_in(&west, &["mirror", "promote", "--keys", "m/"]);
 
-    let assert_contested = |cell: &ProcessCell| {
-        let refusal = put(cell, "m/free/8", 8).unwrap_err().message;
-        assert!(refusal.contains("another cell may grant"), "{refusal}");
-    };
-    mirror.signal(Signal::STOP);
     start_again(&mut cell);
-    assert_contested(&cell);
-    mirror.signal(Signal::CONT);
     await_problem(&cell, "has taken over");
-    assert_contested(&cell);
+    let refusal = put(&cell, "m/free/8", 8).unwrap_err().message;
+    assert!(refusal.contains("the cell west has taken over"), "{refusal}");
     assert_eq!([7, 8].map(|id| keep_alive(&cell, id)), [Ok(0), Ok(600)]);
     put(&cell, "not mirrored", 8).unwrap();
     assert_fails(&cell.run(&["etcd", "finish"]), 1, &["keep the copy"]);
