@@ -125,7 +125,8 @@ impl<'a> Collector<'a> {
             Command::OpenNode(open) => {
                 if let Some(creation) = &open.create {
                     self.touch(&open.path, creation.acl.is_some() || creation.ephemeral);
-                } else if open.acquires().is_some() {
+                } else if open.mode.write {
+                    // It may also acquire the lock.
                     self.touch(&open.path, false);
                 }
             }
