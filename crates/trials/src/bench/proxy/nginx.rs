@@ -103,7 +103,8 @@ pub(super) fn proxy(folder: &Path, instances: &Instances, load: &Load, address: 
             ),
         };
         format!(
-            "{pass} {set} X-Forwarded-For $proxy_add_x_forwarded_for; {set} X-Forwarded-Proto $scheme; {set} X-Forwarded-Host $http_host;"
+            "{pass} {set} X-Forwarded-For $proxy_add_x_forwarded_for; {set} X-Forwarded-Proto $scheme; \
+             {set} X-Forwarded-Host $http_host; {set} X-Real-IP $remote_addr;"
         )
     };
     let text = match load.routed {
