@@ -59,7 +59,8 @@ impl Table {
             .routes()
             .iter()
             .filter_map(|route| {
-                Some(at(route, hidden_challenges(&table, route).or_else(|| loop_over_https(&table, route))?))
+                let checks = [hidden_challenges, loop_over_https, way_around_guard];
+                Some(at(route, checks.iter().find_map(|check| check(&table, route))?))
             })
             .collect();
         let needs_new_proxies = table.routes().iter().any(Route::has_placeholders)
@@ -156,6 +157,21 @@ fn loop_over_https(table: &Table, route: &Route) -> Option<String> {
     (table.routes()[again.index].line == route.line).then(|| {
         "over HTTPS, this route redirects to itself; a proxy with --listen-tls needs no such route".into()
     })
+}
+
+/// A guard on a path of one host does nothing for the other hosts of the same site.
+fn way_around_guard(table: &Table, route: &Route) -> Option<String> {
+    let is_guarded =
+        |it: &Route| it.allow.is_some() || !it.basic_auth.is_empty() || it.forward_auth.is_some();
+    let sites = table.routes().iter().filter(|site| {
+        is_guarded(route) && !is_guarded(site) && site.to == route.to && site.hosts.contains(&route.host)
+    });
+    let (_, host) =
+        sites.flat_map(|site| site.hosts.iter().map(move |host| (site, host))).find(|(site, host)| {
+            let found = table.find(&host.replace('*', "x"), &route.path);
+            found.is_ok_and(|found| table.routes()[found.index].line == site.line)
+        })?;
+    Some(format!("{host} serves {} to anyone; list it in `host` of this route too", route.path))
 }
 
 fn hidden_challenges(table: &Table, route: &Route) -> Option<String> {

@@ -221,4 +221,10 @@ fn the_syntax_of_other_proxies_is_refused_in_a_new_table_and_loads_in_a_stored_o
         Table::review(&["path = '/.well-known/acme-challenge'", "host = 'shop.example'"].map(route).concat())
             .unwrap();
     assert!(hidden.warnings[0].problem.contains("does not apply to shop.example"));
+    let guarded = |hosts| {
+        let admin = format!("host = {hosts}\npath = '/admin'\nallow = ['10.0.0.0/8']");
+        Table::review(&(route("host = ['a.example', 'b.example']") + &route(&admin))).unwrap().warnings
+    };
+    assert!(guarded("'a.example'")[0].problem.contains("b.example serves /admin to anyone"));
+    assert!(guarded("['a.example', 'b.example']").is_empty());
 }

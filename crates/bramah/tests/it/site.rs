@@ -106,6 +106,11 @@ fn headers_name_the_client_and_the_request_and_the_proxy_has_pages_of_its_own() 
     assert_has(&ask("c.example", "/"), &[" 404 ", "text/html", "<p>Nothing</p>"]);
     assert_has(&ask("down.example", "/"), &[" 503 ", "retry-after: 1", "<p>Back soon</p>"]);
     assert_eq!(header(&ask("a.example", "/prom"), "location"), "/prom/graph");
+    let url = format!("http://{}/robots.txt", proxy.address("listen"));
+    let Some(head) = curl(&["--head", "--http2-prior-knowledge", "-H", "Host: a.example", &url]) else {
+        return left_out("curl is not installed");
+    };
+    assert!(header(&head, "content-length") == "11" && !head.contains("curl:"), "{head}");
 }
 
 #[test]

@@ -7,8 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bramah_balance::{Outcome, key_of};
+use bytes::Bytes;
 use http::header::HeaderMap;
-use http::{Request, Response, StatusCode, Version, request};
+use http::{Method, Request, Response, StatusCode, Version, request};
 use http_body::Body;
 use hyper::body::Incoming;
 use hyper::ext::ReasonPhrase;
@@ -98,6 +99,7 @@ pub(crate) fn handle(
                     Ok(Verdict::Refused(answer)) => {
                         let response =
                             relay(&client, route, *answer, (in_flight, BodyProgress::new()), grpc, version);
+                        let response = for_method(&head.method, response);
                         return Ok(finish(
                             &client,
                             Some((route, caller)),
@@ -146,6 +148,7 @@ pub(crate) fn handle(
         };
         let response =
             own_answer.unwrap_or_else(|error| error_response(&client, matched.as_deref(), error, grpc));
+        let response = for_method(&head.method, response);
         in_flight.answer_begins(response.status());
         in_flight.passed_on(response.body().size_hint().lower() as usize);
         in_flight.answer_ends(true);
@@ -184,6 +187,16 @@ fn error_response(
         grpc,
         &route.map_or_else(|| client.router.error_pages(), |route| Arc::clone(&route.written.error_pages)),
     )
+}
+
+/// Leaves out the body for HEAD, which hyper does only in HTTP/1.
+fn for_method(method: &Method, mut response: Response<ResponseBody>) -> Response<ResponseBody> {
+    if method == Method::HEAD && !response.body().is_end_stream() {
+        let body = std::mem::replace(response.body_mut(), ResponseBody::Text(Bytes::new()));
+        let length = body.size_hint().exact().map(|bytes| (http::header::CONTENT_LENGTH, bytes.into()));
+        response.headers_mut().extend(length);
+    }
+    response
 }
 
 /// The last step for every answer to a request of this version.
