@@ -433,6 +433,7 @@ impl State {
         let end = MirrorEnd { deleted: deletions.items.len() as u64, revision: mirror.revision.unwrap_or(0) };
         self.write_items(&mirror.target, deletions.items, events, effects)?;
         self.forget_mirror(mirror.id);
+        self.end_disputes(&mirror.target);
         Ok(Reply::MirrorEnded(end))
     }
 }

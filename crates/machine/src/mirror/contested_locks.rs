@@ -85,6 +85,16 @@ impl State {
         disputes
     }
 
+    /// For data that has been a mirror. A quick fail-back is over before the next declaration could notice that.
+    pub(super) fn end_disputes(&mut self, target: &Scope) {
+        for (cell, mut holder) in Vec::from_iter(self.holders().filter(|_| self.version >= EMBARGO_VERSION)) {
+            let ended = holder.disputes.iter_mut().filter_map(|(_, it)| it.take_if(|it| target.contains(it)));
+            if ended.count() > 0 {
+                self.record_holder(&cell, Some(&holder));
+            }
+        }
+    }
+
     /// Takes the locks in disputed data from their holders and waiters. Leases end because they can no longer be renewed.
     pub(super) fn end_locks_in(&mut self, scope: &Scope, events: &mut Vec<Event>) {
         match scope {

@@ -234,9 +234,8 @@ fn a_source_that_returns_after_a_fail_over_grants_no_locks_until_it_is_a_mirror(
 
     pair.east.run(delete_tree("/s")).unwrap();
     pair.east.run(addition(7, &pair.west, tree("/m"), tree("/s"))).unwrap();
-    declare(&mut pair);
     pair.east.run(MirrorCommand::new(7, tree("/s"), Action::Remove).into()).unwrap();
-    pair.east.run(write("/s/new", "")).unwrap();
+    assert!(can_lock(&mut pair.east, "/s/new"), "the end of the dispute needs no declaration");
     declare(&mut pair);
     assert!(can_lock(&mut pair.east, "/s/new") && pair.east.state.rivals().is_empty());
 }
