@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -23,6 +24,7 @@ type Client struct {
 	logger   *slog.Logger
 	lifetime context.Context // It ends, with the cause ErrClosed, when the client is closed.
 	close    func() error
+	work     sync.RWMutex // Work under a lock shares it, and the end of the sessions takes it for good.
 }
 
 // Connect opens a session. It keeps trying while the cell is unreachable, until the context's deadline or else for
@@ -42,16 +44,39 @@ func Connect(ctx context.Context, config Config) (*Client, error) {
 	// The caller may change its own.
 	config.TLS, config.Addresses, config.DialOptions = config.TLS.Clone(), slices.Clone(config.Addresses), slices.Clone(config.DialOptions)
 	c.router = cells.New(keeper, resolved, config.resolveOther)
-	c.close = sync.OnceValue(func() error {
-		end(ErrClosed)
-		return wrap("close", "", c.router.Close())
-	})
+	c.close = sync.OnceValue(func() error { return wrap("close", "", c.closeAfterWork(resolved.Timeout, end)) })
 	return c, nil
 }
 
-// Close ends all sessions, which releases their locks and removes their ephemeral files at once. Pending and later calls
-// fail with [ErrClosed]. Close waits up to 5 s for the cell, and may be called more than once.
+// Close ends all sessions, which releases their locks and removes their ephemeral files. Pending and later calls fail
+// with [ErrClosed]. Close waits up to 5 s for the cell, and may be called more than once.
+//
+// The contexts of all locks end at once, but the sessions last until the work in [Lock.Do] and [Election.Run] has
+// returned, and calls work until then. If that takes longer than the configured Timeout, Close returns an error. The
+// sessions then end after the work, or with their leases if the process exits.
 func (c *Client) Close() error { return c.close() }
+
+func (c *Client) closeAfterWork(patience time.Duration, end context.CancelCauseFunc) error {
+	c.router.BeginClose()
+	finish := func() error {
+		end(ErrClosed)
+		return c.router.Close()
+	}
+	if c.work.TryLock() {
+		return finish()
+	}
+	result := make(chan error, 1)
+	go func() {
+		c.work.Lock()
+		result <- finish()
+	}()
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(patience):
+		return session.Errorf(pb.Failure_DEADLINE_EXCEEDED, "work under a lock still runs, so the session stays until it has returned")
+	}
+}
 
 func (c *Client) do(ctx context.Context, op, path string, message proto.Message) (*pb.Outcome, error) {
 	outcome, err := c.router.Do(ctx, message)

@@ -16,6 +16,7 @@ import (
 // A process can be paused between checking its lock and acting on it. Where that matters, pass [Lock.Sequencer] to
 // the protected resource.
 type Lock struct {
+	client    *Client
 	handle    *session.Handle
 	sequencer Sequencer
 	trusted   atomic.Pointer[context.Context]
@@ -43,7 +44,8 @@ func WithLockDelay(delay time.Duration) LockOption { return func(s *lockSettings
 func MustExist() LockOption { return func(s *lockSettings) { s.mustExist = true } }
 
 // WithEphemeralFile creates a missing node as an ephemeral file, which the cell deletes once nobody holds the lock or
-// waits for it. Use it for locks on many different names, such as one for each user.
+// waits for it. The directories that are created for it go once they are empty. Use it for locks on many different
+// names, such as one for each order.
 func WithEphemeralFile() LockOption { return func(s *lockSettings) { s.ephemeral = true } }
 
 func lockSettingsOf(wait bool, options []LockOption) lockSettings {
@@ -95,7 +97,7 @@ func (c *Client) acquire(ctx context.Context, handle *session.Handle, path strin
 		return nil, err
 	}
 	path = c.router.SequencerPath(handle.Keeper(), path, handle.HasMoved)
-	lock := &Lock{handle: handle, sequencer: Sequencer{path, handle.Instance, generation, settings.shared}}
+	lock := &Lock{client: c, handle: handle, sequencer: Sequencer{path, handle.Instance, generation, settings.shared}}
 	if err := lock.Revalidate(ctx); err != nil {
 		return nil, err
 	}
@@ -115,11 +117,18 @@ func (c *Client) openForLocking(ctx context.Context, path string, settings lockS
 	if settings.mustExist {
 		return open(nil)
 	}
-	handle, err := open(&pb.Creation{Kind: pb.Kind_KIND_FILE, Parents: true, Ephemeral: settings.ephemeral})
-	if session.Code(err) == pb.Failure_WRONG_KIND {
-		return open(nil)
+	// Ephemeral directories come and go, so one round does not settle it.
+	const rounds = 8
+	file := &pb.Creation{Kind: pb.Kind_KIND_FILE, Parents: true, Ephemeral: settings.ephemeral, EphemeralParents: settings.ephemeral}
+	for round := 0; ; round++ {
+		if handle, err := open(file); session.Code(err) != pb.Failure_WRONG_KIND || round == rounds {
+			return handle, err
+		}
+		// A directory or a counter has a lock too. If there is none, the obstacle is above the node.
+		if handle, err := open(nil); session.Code(err) != pb.Failure_NOT_FOUND {
+			return handle, err
+		}
 	}
-	return handle, err
 }
 
 // open opens a node for a caller that may be willing to wait through an outage.
@@ -148,6 +157,10 @@ func (l *Lock) Do(ctx context.Context, work func(context.Context) error) error {
 
 // do also returns why the lock can no longer be trusted, unless work has released it.
 func (l *Lock) do(ctx context.Context, work func(context.Context) error) (distrust, err error) {
+	if !l.client.work.TryRLock() {
+		return wrap("lock", l.sequencer.Path, ErrClosed), nil
+	}
+	defer l.client.work.RUnlock()
 	defer l.handle.BeginWork()()
 	bound, cancel := bind(ctx, l.Context())
 	defer cancel()
@@ -168,7 +181,7 @@ func (l *Lock) Bind(ctx context.Context) (context.Context, context.CancelFunc) {
 
 // Context returns a context that is cancelled as soon as the lock cannot be trusted. If the client is cut off from
 // the cell, that happens before anybody else can get the lock. [context.Cause] then matches [ErrJeopardy],
-// [ErrSessionExpired], [ErrLost], or [ErrClosed] after Unlock.
+// [ErrSessionExpired], [ErrLost], or [ErrClosed] after Unlock or [Client.Close].
 //
 // If the lock is taken away, it can pass on as soon as this context has ended. Only [Lock.Do] also waits for the work.
 //

@@ -105,9 +105,9 @@ func (q Queue) takeInTurn(ctx, waiting context.Context, find func(context.Contex
 		return Item{}, false, err
 	}
 	path := q.items() + "/" + name
-	number, err := strconv.ParseUint(name, 10, 64)
+	number, err := q.numberOf(name)
 	if err != nil {
-		return Item{}, false, invalid("%s is not an item of the queue; delete it", path)
+		return Item{}, false, err
 	}
 	file, err := outlastOutage(ctx, q.client, path, func() (File, error) { return q.client.Get(ctx, path) })
 	if err != nil {
@@ -117,6 +117,14 @@ func (q Queue) takeInTurn(ctx, waiting context.Context, find func(context.Contex
 		return Item{}, false, err
 	}
 	return Item{number, file.Contents}, true, nil
+}
+
+func (q Queue) numberOf(name string) (uint64, error) {
+	number, err := strconv.ParseUint(name, 10, 64)
+	if err != nil {
+		return 0, invalid("%s/%s is not an item of the queue; delete it", q.items(), name)
+	}
+	return number, nil
 }
 
 // takingNothing keeps an uncertain request for the lock from looking like an item that may be lost.

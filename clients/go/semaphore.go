@@ -7,14 +7,19 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"bramah.example/bramah/internal/cells"
 	"bramah.example/bramah/internal/pb"
 	"bramah.example/bramah/internal/session"
 )
 
-// A waiter has a handle on each permit.
-const maxPermits = 64
+const (
+	maxPermits = 10_000
+	// In a cell that cannot count permits, a client waits for so many of them at once.
+	maxQueues      = 64
+	recheckPermits = 250 * time.Millisecond
+)
 
 // Semaphore limits how many clients, in any language, do something at the same time. Each permit is the lock of a file
 // in its directory. A free permit goes to the client that has waited longest.
@@ -24,7 +29,7 @@ type Semaphore struct {
 	permits int
 }
 
-// Semaphore returns the semaphore in the directory at path, without contacting the cell. It has 1 to 64 permits, and
+// Semaphore returns the semaphore in the directory at path, without contacting the cell. It has 1 to 10,000 permits, and
 // all its concurrent users must give the same number.
 func (c *Client) Semaphore(path string, permits int) Semaphore { return Semaphore{c, path, permits} }
 
@@ -42,12 +47,6 @@ func (s Semaphore) TryAcquire(ctx context.Context, options ...LockOption) (*Perm
 	return permit, wrap("acquire a permit of", s.path, err)
 }
 
-// semaphoreNodes are the open nodes of one acquisition. The first two are nil if an ACL denies them.
-type semaphoreNodes struct {
-	directory, number *session.Handle
-	permits           []*session.Handle
-}
-
 func (s Semaphore) acquire(ctx context.Context, settings lockSettings) (*Permit, error) {
 	if s.permits < 1 || s.permits > maxPermits {
 		return nil, invalid("a semaphore can have 1 to %d permits, not %d", maxPermits, s.permits)
@@ -55,85 +54,132 @@ func (s Semaphore) acquire(ctx context.Context, settings lockSettings) (*Permit,
 	if settings != (lockSettings{wait: settings.wait, delay: settings.delay}) {
 		return nil, invalid("the only valid option is WithLockDelay")
 	}
-	nodes, err := s.open(ctx, settings)
+	p := &Permit{}
+	err := s.enter(ctx, p, settings)
 	if err == nil {
-		err = s.join(ctx, nodes, settings.wait)
+		err = s.checkNumber(ctx, p, settings.wait)
 	}
-	var lock *Lock
 	if err == nil {
-		lock, err = s.takePermit(ctx, nodes.permits, settings.wait)
+		p.lock, err = s.takeFree(ctx, p, settings)
 	}
 	if err != nil {
-		discard(append(nodes.permits, nodes.directory, nodes.number))
+		discard([]*session.Handle{p.directory, p.number})
 		if cells.Refused(err) { // The directory was mounted just after it was opened.
 			return s.acquire(ctx, settings)
 		}
 		return nil, err
 	}
-	// Other permits may have been granted too. They must be free again before the caller tells anybody of this one.
-	closeAll(ctx, slices.DeleteFunc(nodes.permits, func(h *session.Handle) bool { return h == lock.handle }))
-	return &Permit{lock, nodes.directory, nodes.number}, nil
+	return p, nil
 }
 
 func (s Semaphore) permitPath(index int) string { return s.path + "/" + strconv.Itoa(index) }
 
-// open returns the handles that it has opened even if it fails.
-func (s Semaphore) open(ctx context.Context, settings lockSettings) (nodes semaphoreNodes, err error) {
-	directory := &pb.OpenNode{
-		Path: s.path, Mode: &pb.Mode{Write: true}, Create: &pb.Creation{Kind: pb.Kind_KIND_DIRECTORY, Parents: true},
-	}
-	if s.permits == 1 { // Otherwise a failed holder would block the other permits too.
-		directory.LockDelayMs = uint32(settings.delay.Milliseconds())
-	}
-	number := &pb.OpenNode{Path: s.path + "/permits", Mode: &pb.Mode{Read: true}, Create: &pb.Creation{
-		Kind: pb.Kind_KIND_FILE, Ephemeral: true, Parents: true, Contents: []byte(strconv.Itoa(s.permits)),
-	}}
-	var opening sync.WaitGroup
-	var directoryErr, numberErr error
-	errs := make([]error, s.permits)
-	nodes.permits = make([]*session.Handle, s.permits)
-	opening.Go(func() { nodes.directory, directoryErr = s.client.open(ctx, settings.wait, directory) })
-	opening.Go(func() { nodes.number, numberErr = s.client.open(ctx, settings.wait, number) })
-	for i := range s.permits {
-		opening.Go(func() { nodes.permits[i], errs[i] = s.client.openForLocking(ctx, s.permitPath(i), settings) })
-	}
-	opening.Wait()
-	for _, err := range []error{directoryErr, numberErr} {
-		if err != nil && session.Code(err) != pb.Failure_PERMISSION_DENIED {
-			return nodes, err
-		}
-	}
-	return nodes, cmp.Or(errs...)
+func (s Semaphore) inUse() error {
+	return session.Errorf(pb.Failure_LOCK_HELD, "all %d permits are in use", s.permits)
 }
 
-// join checks the number of permits, and shares the lock of the directory with the other users.
-func (s Semaphore) join(ctx context.Context, nodes semaphoreNodes, wait bool) (err error) {
-	if h := nodes.number; h != nil && !h.Created {
-		// The file exists while it is open. If the session has expired meanwhile, the next step reports that.
-		file, err := outlastOutage(ctx, s.client, s.path, func() (File, error) { return s.client.Get(ctx, s.path+"/permits") })
-		if ignore(err, ErrNotFound) != nil {
-			return err
-		}
-		if file.Exists() && string(file.Contents) != strconv.Itoa(s.permits) {
-			return invalid("others use this semaphore with %.20s permits, not %d; use the same number", file.Contents, s.permits)
-		}
+// enter acquires the lock of the directory, which only as many clients share as there are permits.
+func (s Semaphore) enter(ctx context.Context, p *Permit, settings lockSettings) (err error) {
+	request := &pb.OpenNode{
+		Path: s.path, Mode: &pb.Mode{Write: true}, Create: &pb.Creation{Kind: pb.Kind_KIND_DIRECTORY, Parents: true},
+		Permits: uint32(s.permits), TryAcquire: true, Shared: true,
 	}
-	if nodes.directory != nil {
-		for _, handle := range append(nodes.permits, nodes.number) {
-			if handle != nil {
-				handle.DependOn(nodes.directory)
-			}
-		}
-		_, err = nodes.directory.Acquire(ctx, true, wait)
+	if s.permits == 1 { // Otherwise a failed holder would block the other permits too.
+		request.LockDelayMs = uint32(settings.delay.Milliseconds())
+	}
+	if p.directory, err = s.client.open(ctx, settings.wait, request); err != nil {
+		return unlessDenied(err)
+	}
+	_, err = p.directory.Acquire(ctx, true, settings.wait)
+	return err
+}
+
+func unlessDenied(err error) error {
+	if session.Code(err) == pb.Failure_PERMISSION_DENIED {
+		return nil
 	}
 	return err
 }
 
-func (s Semaphore) takePermit(ctx context.Context, permits []*session.Handle, wait bool) (*Lock, error) {
-	first := rand.N(s.permits) // Clients should not all try the same one first.
-	for offset := range s.permits {
-		i := (first + offset) % s.permits
-		lock, err := s.client.acquire(ctx, permits[i], s.permitPath(i), lockSettings{})
+func (s Semaphore) checkNumber(ctx context.Context, p *Permit, wait bool) (err error) {
+	path, ours := s.path+"/permits", strconv.Itoa(s.permits)
+	creation := &pb.Creation{Kind: pb.Kind_KIND_FILE, Ephemeral: true, Parents: true, Contents: []byte(ours)}
+	if p.number, err = s.client.open(ctx, wait, &pb.OpenNode{Path: path, Mode: &pb.Mode{Read: true}, Create: creation}); err != nil {
+		return unlessDenied(err)
+	}
+	if p.include(p.number); p.number.Created {
+		return nil
+	}
+	// The file exists while it is open. If the session has expired meanwhile, the next step reports that.
+	file, err := outlastOutage(ctx, s.client, s.path, func() (File, error) { return s.client.Get(ctx, path) })
+	if file.Exists() && string(file.Contents) != ours {
+		return invalid("others use this semaphore with %.20s permits, not %d; use the same number", file.Contents, s.permits)
+	}
+	return ignore(err, ErrNotFound)
+}
+
+// takeFree takes a permit that the cell names, if it can do that.
+func (s Semaphore) takeFree(ctx context.Context, p *Permit, settings lockSettings) (*Lock, error) {
+	for p.directory != nil {
+		find := &pb.ReadOnHandle{Handle: p.directory.ID, Verb: &pb.ReadOnHandle_Permit{Permit: &pb.FindPermit{}}}
+		outcome, err := p.directory.Do(ctx, find)
+		if session.Code(err) == pb.Failure_INVALID_ARGUMENT {
+			break
+		}
+		if err == nil && outcome.GetPermit().Number != nil {
+			var lock *Lock
+			lock, err = s.client.lock(ctx, s.permitPath(int(outcome.GetPermit().GetNumber())), lockSettings{delay: settings.delay})
+			if err == nil {
+				p.include(lock.handle)
+				if err = lock.Revalidate(ctx); err != nil {
+					lock.handle.Discard()
+				}
+				return lock, err
+			}
+			if session.Code(err) == pb.Failure_LOCK_HELD { // Somebody else has got that one.
+				continue
+			}
+		}
+		// Without an error, the remaining permit is in its lock-delay, whose end has no event.
+		if !settings.wait || err != nil && !session.Transient(err) {
+			return nil, cmp.Or(err, s.inUse())
+		}
+		if !session.Sleep(ctx, recheckPermits) {
+			return nil, session.GaveUp(ctx, cmp.Or(err, s.inUse()))
+		}
+	}
+	return s.takeAny(ctx, p, settings)
+}
+
+// takeAny takes a permit without the help of the cell, by joining the queue of each.
+func (s Semaphore) takeAny(ctx context.Context, p *Permit, settings lockSettings) (lock *Lock, err error) {
+	count, first := min(s.permits, maxQueues), rand.N(s.permits) // Clients should not all try the same one first.
+	paths, handles, errs := make([]string, count), make([]*session.Handle, count), make([]error, count)
+	var opening sync.WaitGroup
+	for i := range count {
+		paths[i] = s.permitPath((first + i) % s.permits)
+		opening.Go(func() {
+			if handles[i], errs[i] = s.client.openForLocking(ctx, paths[i], settings); errs[i] == nil {
+				p.include(handles[i])
+			}
+		})
+	}
+	opening.Wait()
+	if err = cmp.Or(errs...); err == nil {
+		lock, err = s.firstGranted(ctx, paths, handles, settings.wait)
+	}
+	if err != nil {
+		discard(handles)
+		return nil, err
+	}
+	// Other permits may have been granted too. They must be free again before the caller tells anybody of this one.
+	closeAll(ctx, slices.DeleteFunc(handles, func(h *session.Handle) bool { return h == lock.handle }))
+	return lock, nil
+}
+
+func (s Semaphore) firstGranted(ctx context.Context, paths []string, permits []*session.Handle, wait bool) (*Lock, error) {
+	for i, handle := range permits {
+		lock, err := s.client.acquire(ctx, handle, paths[i], lockSettings{})
 		if wait && session.Transient(err) {
 			break
 		}
@@ -142,7 +188,7 @@ func (s Semaphore) takePermit(ctx context.Context, permits []*session.Handle, wa
 		}
 	}
 	if !wait {
-		return nil, session.Errorf(pb.Failure_LOCK_HELD, "all %d permits are in use", s.permits)
+		return nil, s.inUse()
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -150,10 +196,10 @@ func (s Semaphore) takePermit(ctx context.Context, permits []*session.Handle, wa
 		lock *Lock
 		err  error
 	}
-	results := make(chan result, s.permits)
+	results := make(chan result, len(permits))
 	for i, handle := range permits {
 		go func() {
-			lock, err := s.client.acquire(ctx, handle, s.permitPath(i), lockSettings{wait: true})
+			lock, err := s.client.acquire(ctx, handle, paths[i], lockSettings{wait: true})
 			results <- result{lock, err}
 		}()
 	}
@@ -185,6 +231,13 @@ func closeAll(ctx context.Context, handles []*session.Handle) {
 type Permit struct {
 	lock              *Lock
 	directory, number *session.Handle // They are nil if an ACL denies them.
+}
+
+// include lets a handle be lost with the lock of the directory.
+func (p *Permit) include(handle *session.Handle) {
+	if p.directory != nil {
+		handle.DependOn(p.directory)
+	}
 }
 
 // Do runs work for as long as ctx lasts and the permit can be trusted. See [Lock.Do].

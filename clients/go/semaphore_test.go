@@ -16,11 +16,11 @@ func TestASemaphoreGrantsOnlyItsPermits(t *testing.T) {
 	Is(t, Err(semaphore.TryAcquire(ctx)), bramah.ErrLockHeld)
 	Is(t, Err(client.TryLock(ctx, dir+"/s")), bramah.ErrLockHeld)
 	Says(t, Err(client.Semaphore(dir+"/s", 3).Acquire(ctx)), "with 2 permits, not 3")
-	Is(t, Err(client.Semaphore(dir+"/s", 65).Acquire(ctx)), bramah.ErrInvalidArgument)
+	Is(t, Err(client.Semaphore(dir+"/s", 10_001).Acquire(ctx)), bramah.ErrInvalidArgument)
 	Is(t, Err(semaphore.Acquire(ctx, bramah.Shared())), bramah.ErrInvalidArgument)
 
 	wait := func(ctx context.Context) func() (*bramah.Permit, error) {
-		watch := Must(client.Watch(ctx, second.Sequencer().Path, bramah.WithKinds(bramah.EventLockWanted)))
+		watch := Must(client.Watch(ctx, dir+"/s", bramah.WithKinds(bramah.EventLockWanted)))
 		defer watch.Close()
 		result := Async(func() (*bramah.Permit, error) { return semaphore.Acquire(ctx) })
 		Must(watch.Next(ctx))
@@ -36,7 +36,7 @@ func TestASemaphoreGrantsOnlyItsPermits(t *testing.T) {
 	third := Must(waiter())
 	Equal(t, third.Sequencer().Path, second.Sequencer().Path)
 
-	// The waiters have left the queue of the other permit, and the last user frees the number.
+	// The waiters have left the queue, and the last user frees the number.
 	OK(t, first.Release(cancelled()))
 	OK(t, Must(semaphore.Acquire(ctx)).Release(ctx))
 	OK(t, third.Release(ctx))
@@ -51,7 +51,7 @@ func TestAPermitIsLostWithTheLockOfItsDirectory(t *testing.T) {
 	soon, cancel := context.WithTimeout(ctx, 35*time.Second)
 	defer cancel()
 	permit := Must(holder.Semaphore(path, 1).Acquire(ctx))
-	watch := Must(client.Watch(ctx, path+"/0", bramah.WithKinds(bramah.EventLockWanted)))
+	watch := Must(client.Watch(ctx, path, bramah.WithKinds(bramah.EventLockWanted)))
 	waiter := Async(func() (*bramah.Permit, error) { return holder.Semaphore(path, 1).Acquire(soon) })
 	Must(watch.Next(ctx))
 

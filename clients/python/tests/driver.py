@@ -1,8 +1,12 @@
 """The driver for the scenarios that all clients share. `clients/README.md` specifies its protocol."""
 
+import contextlib
 import json
 import logging
+import os
 import sys
+import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
 from typing import Any
@@ -95,6 +99,44 @@ class Driver:
         item = self._client.queue(path).take(timeout=TIMEOUT)
         return {"number": item.number, "value": item.text}
 
+    def claim(self, path: str, count: int) -> Reply:
+        self._delivery = self._client.work_queue(path, max_attempts=count).take(timeout=TIMEOUT)
+        return {"attempt": self._delivery.attempt, "value": self._delivery.item.text}
+
+    def ack(self) -> None:
+        self._delivery.ack()
+
+    def give_back(self) -> None:
+        self._delivery.give_back()
+
+    def once_per(self, path: str, count: int) -> Reply:
+        if run := self._client.once_per(path, count):
+            run.release()
+        return {"started": run is not None}
+
+    def serve(self, path: str, value: str) -> None:
+        client, journal = self._client, os.open(value, os.O_WRONLY | os.O_APPEND)
+
+        def count() -> None:
+            with contextlib.suppress(bramah.Closed, bramah.LockLost):
+                while True:
+                    with client.lock(f"{path}/lock"):
+                        os.write(journal, b"lock begin python\n")
+                        time.sleep(0.05)
+                        os.write(journal, b"lock end %d\n" % client.counter(f"{path}/counter").increment())
+
+        def lead(leadership: bramah.Leadership) -> None:
+            os.write(journal, b"lead begin python\n")
+            leadership.wait_untrusted()
+            time.sleep(0.5)
+            os.write(journal, b"lead end\n")
+
+        threading.Thread(target=count).start()
+        threading.Thread(target=client.election(f"{path}/leader").run, args=("python", lead)).start()
+
+    def close(self) -> None:
+        self._client.close()
+
     def watch(self, path: str) -> None:
         self._watch = self._client.watch(path, subtree=True)
 
@@ -150,6 +192,7 @@ def main() -> None:
                 "may_have_happened": isinstance(error, bramah.Error) and error.may_have_been_done,
             }
         print(json.dumps(reply), flush=True)
+    driver.close()
 
 
 if __name__ == "__main__":

@@ -90,6 +90,7 @@ class Relay:
         self.address = ""
         self._port = int(target.rpartition(":")[2])
         self.upload_rate = inf  # In bytes per second.
+        self.refusals = 0  # So many further connections are closed at once.
         self._trigger: bytes | None = None
         self._losing = False
         self._generation = 0
@@ -106,6 +107,9 @@ class Relay:
         self._trigger, self._losing = None, False
 
     def forward(self, client: socket.socket) -> None:
+        if self.refusals > 0:
+            self.refusals -= 1
+            return
         generation, mute = self._generation, False
         with socket.create_connection(("127.0.0.1", self._port)) as server:
             for end in (client, server):

@@ -137,3 +137,20 @@ def test_transactions(client: Client) -> None:
     print("sold" if result.held else "sold out")
     # end guide
     assert (client.counter("/shop/stock").get(), client.get("/shop/orders/1").text) == (0, "a pear")
+
+
+def test_recipes(client: Client, capsys: Output) -> None:
+    # guide: periodic jobs
+    if run := client.once_per("/jobs/report", 3600):
+        with run:
+            print("reporting under", run.sequencer)
+    # end guide
+    # guide: work queues
+    mails = client.work_queue("/outbox")
+    mails.put("to Alice")
+    with mails.take() as delivery:  # An exception gives the item back.
+        print("attempt", delivery.attempt, delivery.item.text)
+    # end guide
+    printed = capsys.readouterr().out
+    assert "/jobs/report#x" in printed
+    assert "attempt 1 to Alice" in printed

@@ -26,7 +26,7 @@ def test_a_semaphore_grants_only_its_permits(client: Client, path: str, pool: Th
         client.semaphore(path, 3).acquire()
     eventually(lambda: not waiters(client, path))
     waiting = pool.submit(semaphore.acquire)
-    eventually(lambda: waiters(client, path) == 2)
+    eventually(lambda: waiters(client, path) == 1)
     second.release()
     with waiting.result(PATIENCE) as third, first:
         assert third.sequencer.path == second.sequencer.path
@@ -46,8 +46,8 @@ def test_a_semaphore_refuses_a_file_and_a_bad_number(client: Client, path: str) 
     client.set(path, "")
     with pytest.raises(bramah.WrongKind, match="use another name"):
         client.semaphore(path, 1).acquire()
-    for permits in (0, 65):
-        with pytest.raises(bramah.InvalidArgument, match="1 to 64"):
+    for permits in (0, 10_001):
+        with pytest.raises(bramah.InvalidArgument, match="1 to 10000"):
             client.semaphore(path, permits)
 
 

@@ -169,7 +169,7 @@ def test_a_permit_is_lost_with_the_lock_of_its_directory(cell: Cell, client: Cli
     async def main() -> None:
         async with bramah.aio.connect(cell.addresses, timeout=PATIENCE, lease=60) as holder:
             permit = await holder.semaphore(path, 1).acquire()
-            async with holder.watch(f"{path}/0", kinds=[bramah.EventKind.LOCK_WANTED]) as watch:
+            async with holder.watch(path, kinds=[bramah.EventKind.LOCK_WANTED]) as watch:
                 waiter = asyncio.create_task(holder.semaphore(path, 1).acquire())
                 await anext(watch)
             with pytest.raises(bramah.LockLost, match="ACL"):

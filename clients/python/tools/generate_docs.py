@@ -28,7 +28,7 @@ Times are in seconds, and text is written as UTF-8. A `timeout` may be any numbe
 SECTIONS = {
     "Client and files": "connect Tls Client Counter Guard Op TxnResult",
     "Locks and elections": "Lock LockStatus Sequencer SequencerCheck Election Leadership Elected",
-    "Semaphores and queues": "Semaphore Queue Item",
+    "Semaphores and queues": "Semaphore Queue Item WorkQueue Delivery",
     "Watches": "Stream Watch Follower Event EventKind Gap GapReason",
     "Ephemeral files and services": "EphemeralFile EphemeralState Registry Registration Instance Health",
     "Metrics and tracing": "Observer Call",

@@ -186,6 +186,17 @@ async fn print_tree_changes(config: &TreeCache) {
 }
 
 async fn recipes(client: &Client, parties: u64) -> Result<(), Error> {
+    let hour = std::time::Duration::from_secs(3_600);
+    if let Some(run) = client.lock("/jobs/report").parents().once_per(hour).await? {
+        println!("reporting under {}", run.sequencer());
+    }
+
+    let mails = client.work_queue("/outbox");
+    mails.put("to Alice").await?;
+    let delivery = mails.take().await?;
+    println!("attempt {}: {}", delivery.attempt, String::from_utf8_lossy(&delivery.contents));
+    delivery.ack().await?;
+
     let queue = client.queue("/mail");
     queue.put("to Alice").await?;
     let item = queue.take().await?;

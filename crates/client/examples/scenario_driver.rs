@@ -1,15 +1,19 @@
 //! The Rust driver for the client scenarios. `clients/README.md` describes its protocol.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write;
 use std::time::Duration;
 
 use bramah_client::discovery::{Instance, Registration};
 use bramah_client::{
-    Cache, Client, Code, EphemeralNode, Error, Guard, Leadership, Lock, Permit, TxnOp, Watch, WatchEvent,
+    Cache, Client, Code, Delivery, EphemeralNode, Error, Guard, Leadership, Lock, Permit, TxnOp, Watch,
+    WatchEvent,
 };
 use futures_util::future::try_join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -37,6 +41,11 @@ enum Request {
     ReleasePermit,
     Put { path: String, value: String },
     Take { path: String },
+    Claim { path: String, count: u32 },
+    Ack,
+    GiveBack,
+    OncePer { path: String, count: u64 },
+    Serve { path: String, value: String },
     Watch { path: String },
     Events { until: String },
     Cache { path: String },
@@ -55,6 +64,7 @@ enum Request {
 struct Driver {
     lock: Option<Lock>,
     permit: Option<Permit>,
+    delivery: Option<Delivery>,
     watch: Option<Watch>,
     cache: Option<Cache>,
     ephemeral: Option<EphemeralNode>,
@@ -139,6 +149,22 @@ impl Driver {
                 let item = client.queue(path).take().await?;
                 reply = json!({ "number": item.number, "value": str::from_utf8(&item.contents)? });
             }
+            Request::Claim { path, count } => {
+                let it = self.delivery.insert(client.work_queue(path).max_attempts(count).take().await?);
+                reply = json!({ "attempt": it.attempt, "value": str::from_utf8(&it.contents)? });
+            }
+            Request::Ack => self.delivery.take().ok_or("no item")?.ack().await?,
+            Request::GiveBack => self.delivery.take().ok_or("no item")?.give_back().await,
+            Request::OncePer { path, count } => {
+                let run = client.lock(path).parents().once_per(Duration::from_secs(count)).await?;
+                reply["started"] = json!(run.is_some());
+                try_join_all(run.map(Lock::release)).await?;
+            }
+            Request::Serve { path, value } => {
+                let journal = || File::options().append(true).open(&value);
+                tokio::spawn(count_under_lock(client.clone(), path.clone(), journal()?));
+                tokio::spawn(lead(client.clone(), path, journal()?));
+            }
             Request::Watch { path } => self.watch = Some(client.watch(path).subtree().buffer(1_000).await?),
             Request::Events { until } => {
                 reply["events"] = events(self.watch.as_mut().ok_or("no watch")?, &until).await?;
@@ -175,6 +201,26 @@ async fn increment(client: &Client, path: &str, times: usize) -> Result<Vec<i64>
         values.push(client.counter(path).increment(1).await?);
     }
     Ok(values)
+}
+
+type Served = std::result::Result<(), Box<dyn std::error::Error + Send + Sync>>;
+
+async fn count_under_lock(client: Client, path: String, mut journal: File) -> Served {
+    loop {
+        let _lock = client.lock(format!("{path}/lock")).parents().await?;
+        journal.write_all(b"lock begin rust\n")?;
+        sleep(Duration::from_millis(50)).await;
+        let value = client.counter(format!("{path}/counter")).increment(1).await?;
+        journal.write_all(format!("lock end {value}\n").as_bytes())?;
+    }
+}
+
+async fn lead(client: Client, path: String, mut journal: File) -> Served {
+    let leadership = client.election(format!("{path}/leader")).campaign("rust").await?;
+    journal.write_all(b"lead begin rust\n")?;
+    leadership.lost().await;
+    sleep(Duration::from_millis(500)).await;
+    Ok(journal.write_all(b"lead end\n")?)
 }
 
 async fn try_permit(client: &Client, path: &str, permits: usize) -> Result<bool> {

@@ -63,7 +63,7 @@
 //!
 //! | feature | contains | by default |
 //! |---|---|---|
-//! | `recipes` | elections, semaphores, queues, barriers, latches, copies of subtrees (`TreeCache`), ephemeral nodes that outlive a session | yes |
+//! | `recipes` | elections, semaphores, queues, periodic jobs, barriers, latches, copies of subtrees (`TreeCache`), ephemeral nodes that outlive a session | yes |
 //! | `discovery` | services: registering, following and checking instances, and calling them through tower or gRPC | yes |
 //! | `tls` | TLS connections to the cell, and authentication with client certificates | yes |
 //! | `http` | calls to services over HTTP/1.1 (`discovery::HttpChannel`); includes `discovery` | no |
@@ -127,9 +127,9 @@ pub use error::{Code, Error, with_causes};
 pub use node::{AclNames, Kind, Stat};
 #[cfg(feature = "recipes")]
 pub use recipes::{
-    Barrier, CachedNode, Elected, Election, Entered, EphemeralLock, EphemeralNode, EphemeralNodeState, Item,
-    Latch, Leadership, Observer, Permit, Queue, Semaphore, Tree, TreeCache, TreeCacheRequest, TreeChange,
-    TreeChanges, TreeState,
+    Barrier, CachedNode, Delivery, Elected, Election, Entered, EphemeralLock, EphemeralNode,
+    EphemeralNodeState, Item, Latch, Leadership, Observer, Permit, Queue, Semaphore, Tree, TreeCache,
+    TreeCacheRequest, TreeChange, TreeChanges, TreeState, WorkQueue,
 };
 pub use session::events::{Leader, SessionEvent, SessionState};
 pub use session::lock_state::LostReason;

@@ -5,9 +5,11 @@ mod election;
 mod ephemeral;
 mod ephemeral_node;
 mod latch;
+mod once_per;
 mod queue;
 mod semaphore;
 mod tree_cache;
+mod work_queue;
 
 pub use barrier::{Barrier, Entered};
 pub use election::{Elected, Election, Leadership, Observer};
@@ -17,3 +19,4 @@ pub use latch::Latch;
 pub use queue::{Item, Queue};
 pub use semaphore::{Permit, Semaphore};
 pub use tree_cache::{CachedNode, Tree, TreeCache, TreeCacheRequest, TreeChange, TreeChanges, TreeState};
+pub use work_queue::{Delivery, WorkQueue};

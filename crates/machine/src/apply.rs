@@ -2,6 +2,7 @@
 
 use crate::acl::Principal;
 use crate::caller::Caller;
+use crate::command::OpenOption;
 use crate::disguise::released;
 use crate::failure::Failure;
 use crate::keys::KEYS_SHARE_BYTES;
@@ -333,9 +334,10 @@ impl State {
         caller: &Caller,
         changes: &mut Changes<'_>,
     ) -> Response {
-        let acquire = conditions.and_then(|it| it.acquire);
+        let options =
+            conditions.filter(|_| self.version >= EMBARGO_VERSION).map_or(&[][..], |it| &it.opening);
         let response =
-            self.check(&op, conditions, caller).and_then(|()| self.execute(op, acquire, caller, changes));
+            self.check(&op, conditions, caller).and_then(|()| self.execute(op, options, caller, changes));
         self.as_stored(response)
     }
 
@@ -380,14 +382,14 @@ impl State {
     fn execute(
         &mut self,
         op: Op,
-        acquire: Option<bool>,
+        options: &[OpenOption],
         caller: &Caller,
         changes: &mut Changes<'_>,
     ) -> Response {
         let Changes { events, effects } = changes;
         Ok(match op {
             Op::Plain(Command::Txn(txn)) => Reply::Plain(txn.apply(self, caller, events)?),
-            Op::Plain(Command::OpenNode(open)) => self.open(open, acquire, caller, events)?,
+            Op::Plain(Command::OpenNode(open)) => self.open(open, options, caller, events)?,
             Op::Plain(command) => self.carry_out(command, caller, events)?,
             Op::WriteMap(write) => Reply::Plain(write.apply(self, events)?),
             Op::Mirror(command) => self.apply_to_mirror(*command, &caller.principal, events, effects)?,
@@ -433,21 +435,24 @@ impl State {
         released(self.carry_out(command, caller, events))
     }
 
-    /// Opens a handle. With `acquire`, it also takes the lock if that is free.
+    /// Opens a handle, and does what the options say.
     fn open(
         &mut self,
         mut open: OpenNode,
-        mut acquire: Option<bool>,
+        options: &[OpenOption],
         caller: &Caller,
         events: &mut Vec<Event>,
     ) -> Response {
+        options.iter().try_for_each(|option| option.check(self, &open, &caller.principal))?;
+        let mut acquire = options.iter().find_map(OpenOption::acquires);
         if let Some(shared) = open.acquires().filter(|_| self.version >= LAPSE_VERSION) {
             (acquire, open.within) = (Some(shared), None);
         }
-        let has_moved = has_moved(self, &open.path);
+        let (has_moved, first_new) = (has_moved(self, &open.path), self.tree.instances + 1);
         let reply = self.carry_out(Command::OpenNode(open), caller, events)?;
         let Reply::Plain(Answer::NodeOpened { handle, instance, created }) = reply else { return Ok(reply) };
         let session = caller.session()?;
+        options.iter().for_each(|option| option.apply(self, (session, handle), first_new));
         // The client learns why it cannot have the lock when it asks for it again.
         let acquired = acquire.and_then(|shared| {
             match (Acquire { handle, shared, wait: false }).apply(self, session, events) {

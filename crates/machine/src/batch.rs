@@ -6,13 +6,14 @@
 //! count    u32 LE  requests that follow
 //! count ×  u32 LE  length of the request in bytes
 //!          ...     the request, postcard or tagged; if it has conditions, then the byte 0xC0 and these, postcard;
-//!                  if it is an opening that also acquires the lock, then the byte 0xC1 and whether it shares it
+//!                  if it is an opening, then the byte 0xC1 and an option, postcard, for each of its options
 //! wall     u64 LE  in version 3: the time of day at the leader, in milliseconds since the Unix epoch
 //! ```
 
 use bytes::Bytes;
 use thiserror::Error;
 
+use crate::command::OpenOption;
 use crate::keyspace::MAX_LARGE_CALL_BYTES;
 use crate::op::Op;
 use crate::response::{Response, Stored};
@@ -32,7 +33,7 @@ const STAMPED_VERSION: u8 = 3;
 const HEADER_BYTES: usize = 1 + 8 + 4;
 const LENGTH_BYTES: usize = 4;
 const CONDITIONS_FOLLOW: u8 = 0xc0;
-const ACQUIRES: u8 = 0xc1;
+const OPTION_FOLLOWS: u8 = 0xc1;
 /// What a [`Request`] has in place of a tagged command.
 const PLACEHOLDER: Command = Command::PassTime;
 
@@ -197,10 +198,12 @@ pub fn encode_tagged(
 }
 
 fn with_conditions(mut request: Vec<u8>, conditions: &Conditions) -> Result<Vec<u8>, BatchError> {
-    if *conditions != (Conditions { acquire: conditions.acquire, ..Conditions::NONE }) {
+    if *conditions != (Conditions { opening: conditions.opening.clone(), ..Conditions::NONE }) {
         request = postcard::to_extend(&(CONDITIONS_FOLLOW, conditions), request).map_err(encoding)?;
     }
-    request.extend(conditions.acquire.into_iter().flat_map(|shared| [ACQUIRES, shared.into()]));
+    for option in &conditions.opening {
+        request = postcard::to_extend(&(OPTION_FOLLOWS, option), request).map_err(encoding)?;
+    }
     Ok(request)
 }
 
@@ -477,8 +480,10 @@ impl Decoded {
             let (decoded, after) = postcard::take_from_bytes(more).map_err(|error| bad(error.to_string()))?;
             (conditions, rest) = (Some(decoded), after);
         }
-        if let [ACQUIRES, shared @ (0 | 1), after @ ..] = rest {
-            conditions.get_or_insert(Conditions::NONE).acquire = Some(*shared == 1);
+        for _ in 0..OpenOption::KINDS {
+            let [OPTION_FOLLOWS, more @ ..] = rest else { break };
+            let (option, after) = postcard::take_from_bytes(more).map_err(|error| bad(error.to_string()))?;
+            conditions.get_or_insert(Conditions::NONE).opening.push(option);
             rest = after;
         }
         if !rest.is_empty() {

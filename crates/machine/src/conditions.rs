@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Caller;
+use crate::command::OpenOption;
 use crate::disguise::{decode_step, encode_step, step_key};
 use crate::failure::Failure;
 use crate::keys::KeptAnswer;
@@ -30,9 +31,10 @@ pub struct Conditions {
     pub created_by: Option<(Path, u64)>,
     /// The cell [knows of a mount](State::check_mounted) that contains this path.
     pub mounted: Option<Path>,
-    /// An opening also acquires the lock if that is free, and shares it if this is true. It needs cell version 7.
+    /// What an opening does besides. It needs cell version 7.
     #[serde(skip)]
-    pub acquire: Option<bool>,
+    #[doc(hidden)]
+    pub opening: Vec<OpenOption>,
 }
 
 /// Marks a numbered command as a step on a subject, such as a lock.
@@ -55,7 +57,7 @@ impl SessionStep {
 impl Conditions {
     /// No conditions.
     pub const NONE: Conditions =
-        Conditions { token: None, step: None, created_by: None, mounted: None, acquire: None };
+        Conditions { token: None, step: None, created_by: None, mounted: None, opening: Vec::new() };
 }
 
 #[doc(hidden)]

@@ -3,6 +3,7 @@
 //! They are part of the replicated state. A handle therefore works after any change of leader, and a closed one never
 //! comes back, not even by a delayed copy of a command that used it (guarantee H-5).
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -25,6 +26,11 @@ pub(crate) const HANDLE_LIMIT: SharedLimit =
 /// after the node was deleted, and the name of the lock that it is tied to.
 pub const MAX_HANDLE_NAMES_BYTES: u64 = 256 * 1024 * 1024;
 pub(crate) const NAME_LIMIT: DynamicLimit = DynamicLimit { most: MAX_HANDLE_NAMES_BYTES, share: 4 * 1024 };
+
+/// Maximum number of permits of a semaphore.
+pub(crate) const MAX_PERMITS: u32 = 10_000;
+/// Maximum length of the owner of a handle.
+pub(crate) const MAX_OWNER_BYTES: usize = 64;
 
 /// What a handle may be used for. Any other use is refused without checking the ACLs again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,9 +113,18 @@ pub(crate) struct Handles {
     pub(crate) opened: u64,
     /// How many wait for a lock. It follows from the table, so snapshots do not contain it.
     pub(crate) waiting: usize,
+    /// The handles that limit how many share a lock, by the instance of its node. All of one instance have the same limit.
+    pub(crate) permits: OrdMap<(u64, (SessionId, HandleId)), NonZeroU32>,
+    pub(crate) owners: OrdMap<(SessionId, HandleId), Arc<str>>,
 }
 
 impl Handles {
+    /// How many handles may share the lock of this instance, if that is limited.
+    pub(crate) fn permits_of(&self, instance: u64) -> Option<NonZeroU32> {
+        let ((found, _), permits) = self.permits.get_next(&(instance, (SessionId(0), HandleId(0))))?;
+        (*found == instance).then_some(*permits)
+    }
+
     /// The handles of a session, oldest first.
     pub(crate) fn of(&self, session: SessionId) -> impl Iterator<Item = (HandleId, &Arc<Handle>)> {
         let range = (session, HandleId(0))..=(session, HandleId(u64::MAX));

@@ -11,7 +11,7 @@ pub use crate::batch::{
 pub use crate::capacity::SetCapacity;
 pub use crate::cell_map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountState};
 pub use crate::command::{
-    RecordLapses, RevokeSession, SetSpare, is_revoked, lapse_of, lapses, spares, standbys,
+    OpenOption, RecordLapses, RevokeSession, SetSpare, is_revoked, lapse_of, lapses, spares, standbys,
 };
 pub use crate::commitments::Commitments;
 pub use crate::conditions::{Conditions, SessionStep};
@@ -28,7 +28,7 @@ pub use crate::response::Response;
 pub use crate::secrets::batch_without_secrets;
 pub use crate::session::Lapse;
 pub use crate::state::counts::has_moved;
-pub use crate::state::{LiftFence, Obstacle, Standby, notice_at, notices, obstacle};
+pub use crate::state::{LiftFence, Obstacle, Standby, free_permit, notice_at, notices, obstacle, owner_of};
 pub use crate::tagged::Tagged;
 pub use crate::timeline::{BeginTimeline, Timelines};
 pub use crate::version::{EMBARGO_VERSION, LAPSE_VERSION};

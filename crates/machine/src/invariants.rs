@@ -229,6 +229,11 @@ impl State {
             placed += usize::from(handle.place != Place::Apart);
             self.place_is_kept(session, id, handle).map_err(|what| broken(&what))?;
         }
+        let mut with_options =
+            self.handles.owners.keys().chain(self.handles.permits.keys().map(|(_, who)| who));
+        ensure(with_options.all(|who| self.handles.table.contains_key(who)), || {
+            "a closed handle has an owner or permits".to_owned()
+        })?;
         let at_locks: usize = self.locks().map(|lock| lock.holders.len() + lock.waiters.len()).sum();
         ensure(placed == at_locks, || {
             format!("{placed} handles hold a lock or wait for one, but locks know {at_locks}")
@@ -297,9 +302,10 @@ impl State {
                 || broken("its lock-delay never ends"),
             )?;
             let first = lock.waiters.get_min().map(|(_, waiter)| waiter);
-            ensure(first.is_none_or(|first| !lock.takes(first.shared)), || {
-                broken("the first in the queue could have it")
-            })?;
+            ensure(
+                first.is_none_or(|first| !lock.takes(first.shared, self.handles.permits_of(*instance))),
+                || broken("the first in the queue could have it"),
+            )?;
             ensure(!lock.is_idle(), || broken("it is free and should be removed"))?;
             let waiters = lock.waiters.values().map(|waiter| (waiter.session, waiter.handle));
             let mut all = lock.holders.keys().copied().chain(waiters);

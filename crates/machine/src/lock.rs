@@ -2,6 +2,7 @@
 //!
 //! The table contains only locks that are held, waited for, or kept free by a lock-delay.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
@@ -70,9 +71,10 @@ impl Lock {
     }
 
     /// Whether the lock can be acquired now, apart from the queue.
-    pub(crate) fn takes(&self, shared: bool) -> bool {
+    pub(crate) fn takes(&self, shared: bool, permits: Option<NonZeroU32>) -> bool {
         let together = shared || planted::is(Bug::ExclusiveBesideShared);
-        self.free_at_ms == 0 && (self.holders.is_empty() || (self.shared && together))
+        let has_room = permits.is_none_or(|permits| self.holders.len() < permits.get() as usize);
+        self.free_at_ms == 0 && (self.holders.is_empty() || (self.shared && together && has_room))
     }
 
     /// The waiter that gets the lock next, with its number.

@@ -11,6 +11,7 @@ mod moving;
 mod keyspace;
 mod lock_delays;
 mod locks;
+mod permits;
 mod removal;
 mod fence;
 
@@ -19,8 +20,10 @@ use std::sync::Arc;
 
 pub use self::embargoes::{notice_at, notices};
 pub use self::fence::LiftFence;
+pub use self::handles::owner_of;
 pub use self::keyspace::{Obstacle, obstacle};
 pub use self::moving::{Move, MoveStep};
+pub use self::permits::free_permit;
 pub use self::standby::Standby;
 pub use self::version_6::NoteProgress;
 use crate::acl::Principal;

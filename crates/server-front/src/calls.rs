@@ -134,7 +134,7 @@ impl Front {
                 Ok(translate::read(&self.cell.view(), &self.pinned, &caller, &read))
             }
             Work::Write(command, extras) => {
-                (conditions.mounted, conditions.acquire) = (extras.mounted, extras.acquire);
+                (conditions.mounted, conditions.opening) = (extras.mounted, extras.opening);
                 let (identity, number) = match deduplication {
                     Deduplication::Key(key) => {
                         (translate::caller_identity(sender.principal.clone(), &key), None)

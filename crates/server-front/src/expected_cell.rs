@@ -1,4 +1,4 @@
-//! The header with which a proxy keeps its gRPC calls from a replica of another cell (guarantee S-9).
+//! The header with which a proxy or an HTTP client keeps its calls from a replica of another cell (guarantee S-9).
 
 use http::HeaderMap;
 use tonic::Status;

@@ -20,7 +20,7 @@ pub(crate) struct Header {
 
 pub(crate) const TIMEOUT: Header = Header {
     name: "Bramah-Timeout",
-    about: "The request timeout in milliseconds. The default is 10000, and the maximum is 60000.",
+    about: "The request timeout in milliseconds. The default is 10000, or 2000 for a keep-alive. The maximum is 60000.",
     pattern: "^[0-9]{1,19}$",
     form: "a number of milliseconds",
 };

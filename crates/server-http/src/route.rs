@@ -2,8 +2,10 @@
 //! says, so the two cannot differ.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use bramah_machine::MAX_CONTENTS_BYTES;
+use bramah_wire::limits::DEFAULT_DEADLINE;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -37,6 +39,8 @@ pub(crate) struct Route {
     pub(crate) is_public: bool,
     /// A session or a lock depends on it, so it is paced apart from the other routes.
     pub(crate) is_urgent: bool,
+    /// Unless the request names another.
+    pub(crate) timeout: Duration,
     pub(crate) max_body_bytes: usize,
     pub(crate) handler: Handler,
     pub(crate) query_schema: fn(&mut SchemaGenerator) -> Schema,
@@ -64,6 +68,7 @@ impl Route {
             needs_session: false,
             is_public: false,
             is_urgent: false,
+            timeout: DEFAULT_DEADLINE,
             max_body_bytes: I::MAX_BYTES,
             handler: Box::new(move |call, body| {
                 let query = parse_query(call.head.uri.query().unwrap_or_default())?;
@@ -95,6 +100,10 @@ impl Route {
 
     pub(crate) fn urgent(self) -> Route {
         Route { is_urgent: true, ..self }
+    }
+
+    pub(crate) fn within(self, timeout: Duration) -> Route {
+        Route { timeout, ..self }
     }
 
     pub(crate) fn placeholders(&self) -> impl Iterator<Item = &'static str> {

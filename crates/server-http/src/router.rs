@@ -6,10 +6,11 @@ use std::time::Duration;
 use bramah_machine::Principal;
 use bramah_server_front::connection::Connection;
 use bramah_server_front::etcd::flow;
+use bramah_server_front::expected_cell;
 use bramah_server_front::identity::authenticator::{Identity, http_token};
 use bramah_server_front::protocol::{Flow, Protocol, is_grpc};
 use bramah_server_front::translate::THROUGH_MOUNT;
-use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
+use bramah_wire::limits::MAX_DEADLINE;
 use bramah_wire::v1::failure::Code;
 use futures_util::future::BoxFuture;
 use http::header::{ALLOW, CONNECTION};
@@ -149,6 +150,9 @@ async fn call(
     let principal =
         identity.as_ref().map_or_else(|_| Principal::anonymous(), |identity| identity.principal.clone());
     let turn = admit(context, head, principal, route.is_urgent).await?;
+    // This comes first, because another cell would also refuse the token.
+    expected_cell::check(&head.headers, front.cell.name())
+        .map_err(|refusal| Problem::new(Code::Unavailable, refusal.message()))?;
     let identity = match identity {
         // Signing out tells nothing.
         Err(_)
@@ -173,7 +177,7 @@ async fn call(
         identity,
         route: route.name,
         path: decode_path(path)?,
-        timeout: timeout.map_or(DEFAULT_DEADLINE, Duration::from_millis).min(MAX_DEADLINE),
+        timeout: timeout.map_or(route.timeout, Duration::from_millis).min(MAX_DEADLINE),
         arrival,
     };
     let mut memory = Connection::of(&head.extensions).memory.empty_charge();

@@ -72,6 +72,22 @@ func (r *Router) Close() error {
 	return errors.Join(err, r.closeErr)
 }
 
+// BeginClose calls [session.Keeper.BeginClose] for each session that is open.
+func (r *Router) BeginClose() {
+	r.local.keeper.BeginClose()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, l := range r.links {
+		select {
+		case <-l.opened:
+			if l.err == nil {
+				l.keeper.BeginClose()
+			}
+		default:
+		}
+	}
+}
+
 func (r *Router) hasOthers() bool { return len((*r.maps.Load())[r.local.name].cells) > 0 }
 
 // find looks up a cell in the local map, and then in the others by their names.

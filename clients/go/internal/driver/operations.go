@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ type driver struct {
 	client       *bramah.Client
 	lock         *bramah.Lock
 	permit       *bramah.Permit
+	delivery     *bramah.Delivery
 	watch        *bramah.Watch
 	cache        *bramah.Cache
 	leadership   *bramah.Leadership
@@ -61,6 +63,22 @@ func (d *driver) perform(ctx context.Context, r request) (_ reply, err error) {
 	case "take":
 		item, err := d.client.Queue(r.Path).Take(ctx)
 		return reply{"number": item.Number, "value": string(item.Contents)}, err
+	case "claim":
+		queue := d.client.WorkQueue(r.Path)
+		queue.MaxAttempts = r.Count
+		if d.delivery, err = queue.Take(ctx); err == nil {
+			return reply{"attempt": d.delivery.Attempt, "value": string(d.delivery.Contents)}, nil
+		}
+	case "ack":
+		err = d.delivery.Ack(ctx)
+	case "give_back":
+		err = d.delivery.GiveBack(ctx)
+	case "once_per":
+		job := func(context.Context, bramah.Sequencer) error { return nil }
+		started, err := d.client.OncePer(ctx, r.Path, time.Duration(r.Count)*time.Second, job)
+		return reply{"started": started}, err
+	case "serve":
+		err = d.startService(context.Background(), r)
 	case "watch":
 		d.watch, err = d.client.Watch(context.Background(), r.Path, bramah.Subtree())
 	case "events":
@@ -123,6 +141,36 @@ func (d *driver) lost(ctx context.Context) (reply, error) {
 		}
 	}
 	return nil, ctx.Err()
+}
+
+func (d *driver) startService(ctx context.Context, r request) error {
+	journal, err := os.OpenFile(r.Value, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	count := func(context.Context) error {
+		fmt.Fprintln(journal, "lock begin go")
+		time.Sleep(50 * time.Millisecond)
+		value, err := d.client.Counter(r.Path+"/counter").Add(ctx, 1)
+		fmt.Fprintln(journal, "lock end", value)
+		return err
+	}
+	go func() {
+		for {
+			lock, err := d.client.Lock(ctx, r.Path+"/lock")
+			if err != nil || errors.Join(lock.Do(ctx, count), lock.Unlock(ctx)) != nil {
+				return
+			}
+		}
+	}()
+	go d.client.Election(r.Path+"/leader").Run(ctx, "go", func(ctx context.Context, _ *bramah.Leadership) error {
+		fmt.Fprintln(journal, "lead begin go")
+		<-ctx.Done()
+		time.Sleep(500 * time.Millisecond)
+		_, err := fmt.Fprintln(journal, "lead end")
+		return err
+	})
+	return nil
 }
 
 func (d *driver) tryPermit(ctx context.Context, r request) (reply, error) {

@@ -320,7 +320,7 @@ func (x CounterCompares_Comparison) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CounterCompares_Comparison.Descriptor instead.
 func (CounterCompares_Comparison) EnumDescriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{49, 0}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{50, 0}
 }
 
 type Failure_Code int32
@@ -447,7 +447,7 @@ func (x Failure_Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Failure_Code.Descriptor instead.
 func (Failure_Code) EnumDescriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{73, 0}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{75, 0}
 }
 
 type Failure_Reason int32
@@ -508,7 +508,7 @@ func (x Failure_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Failure_Reason.Descriptor instead.
 func (Failure_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{73, 1}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{75, 1}
 }
 
 type SessionRequest struct {
@@ -3034,6 +3034,8 @@ type OpenNode struct {
 	Within        uint64                 `protobuf:"varint,5,opt,name=within,proto3" json:"within,omitempty"`
 	TryAcquire    bool                   `protobuf:"varint,6,opt,name=try_acquire,json=tryAcquire,proto3" json:"try_acquire,omitempty"`
 	Shared        bool                   `protobuf:"varint,7,opt,name=shared,proto3" json:"shared,omitempty"`
+	Permits       uint32                 `protobuf:"varint,8,opt,name=permits,proto3" json:"permits,omitempty"`
+	Owner         string                 `protobuf:"bytes,9,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3117,16 +3119,31 @@ func (x *OpenNode) GetShared() bool {
 	return false
 }
 
+func (x *OpenNode) GetPermits() uint32 {
+	if x != nil {
+		return x.Permits
+	}
+	return 0
+}
+
+func (x *OpenNode) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
 type Creation struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Must          bool                   `protobuf:"varint,1,opt,name=must,proto3" json:"must,omitempty"`
-	Kind          Kind                   `protobuf:"varint,2,opt,name=kind,proto3,enum=bramah.v1.Kind" json:"kind,omitempty"`
-	Ephemeral     bool                   `protobuf:"varint,3,opt,name=ephemeral,proto3" json:"ephemeral,omitempty"`
-	Contents      []byte                 `protobuf:"bytes,4,opt,name=contents,proto3" json:"contents,omitempty"`
-	Acl           *AclNames              `protobuf:"bytes,5,opt,name=acl,proto3" json:"acl,omitempty"`
-	Parents       bool                   `protobuf:"varint,6,opt,name=parents,proto3" json:"parents,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Must             bool                   `protobuf:"varint,1,opt,name=must,proto3" json:"must,omitempty"`
+	Kind             Kind                   `protobuf:"varint,2,opt,name=kind,proto3,enum=bramah.v1.Kind" json:"kind,omitempty"`
+	Ephemeral        bool                   `protobuf:"varint,3,opt,name=ephemeral,proto3" json:"ephemeral,omitempty"`
+	Contents         []byte                 `protobuf:"bytes,4,opt,name=contents,proto3" json:"contents,omitempty"`
+	Acl              *AclNames              `protobuf:"bytes,5,opt,name=acl,proto3" json:"acl,omitempty"`
+	Parents          bool                   `protobuf:"varint,6,opt,name=parents,proto3" json:"parents,omitempty"`
+	EphemeralParents bool                   `protobuf:"varint,7,opt,name=ephemeral_parents,json=ephemeralParents,proto3" json:"ephemeral_parents,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Creation) Reset() {
@@ -3197,6 +3214,13 @@ func (x *Creation) GetAcl() *AclNames {
 func (x *Creation) GetParents() bool {
 	if x != nil {
 		return x.Parents
+	}
+	return false
+}
+
+func (x *Creation) GetEphemeralParents() bool {
+	if x != nil {
+		return x.EphemeralParents
 	}
 	return false
 }
@@ -3705,6 +3729,7 @@ type ReadOnHandle struct {
 	//	*ReadOnHandle_Counter
 	//	*ReadOnHandle_Directory
 	//	*ReadOnHandle_Sequencer
+	//	*ReadOnHandle_Permit
 	Verb          isReadOnHandle_Verb `protobuf_oneof:"verb"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3799,6 +3824,15 @@ func (x *ReadOnHandle) GetSequencer() *GetSequencer {
 	return nil
 }
 
+func (x *ReadOnHandle) GetPermit() *FindPermit {
+	if x != nil {
+		if x, ok := x.Verb.(*ReadOnHandle_Permit); ok {
+			return x.Permit
+		}
+	}
+	return nil
+}
+
 type isReadOnHandle_Verb interface {
 	isReadOnHandle_Verb()
 }
@@ -3823,6 +3857,10 @@ type ReadOnHandle_Sequencer struct {
 	Sequencer *GetSequencer `protobuf:"bytes,6,opt,name=sequencer,proto3,oneof"`
 }
 
+type ReadOnHandle_Permit struct {
+	Permit *FindPermit `protobuf:"bytes,7,opt,name=permit,proto3,oneof"`
+}
+
 func (*ReadOnHandle_Contents) isReadOnHandle_Verb() {}
 
 func (*ReadOnHandle_Stat) isReadOnHandle_Verb() {}
@@ -3832,6 +3870,8 @@ func (*ReadOnHandle_Counter) isReadOnHandle_Verb() {}
 func (*ReadOnHandle_Directory) isReadOnHandle_Verb() {}
 
 func (*ReadOnHandle_Sequencer) isReadOnHandle_Verb() {}
+
+func (*ReadOnHandle_Permit) isReadOnHandle_Verb() {}
 
 type GetSequencer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3869,6 +3909,42 @@ func (*GetSequencer) Descriptor() ([]byte, []int) {
 	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{40}
 }
 
+type FindPermit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FindPermit) Reset() {
+	*x = FindPermit{}
+	mi := &file_bramah_v1_bramah_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindPermit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindPermit) ProtoMessage() {}
+
+func (x *FindPermit) ProtoReflect() protoreflect.Message {
+	mi := &file_bramah_v1_bramah_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindPermit.ProtoReflect.Descriptor instead.
+func (*FindPermit) Descriptor() ([]byte, []int) {
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{41}
+}
+
 type SetAcl struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -3880,7 +3956,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[41]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3892,7 +3968,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[41]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3905,7 +3981,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{41}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SetAcl) GetPath() string {
@@ -3940,7 +4016,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[42]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3952,7 +4028,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[42]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3965,7 +4041,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{42}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SetQuota) GetPath() string {
@@ -3998,7 +4074,7 @@ type GetQuota struct {
 
 func (x *GetQuota) Reset() {
 	*x = GetQuota{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[43]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4010,7 +4086,7 @@ func (x *GetQuota) String() string {
 func (*GetQuota) ProtoMessage() {}
 
 func (x *GetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[43]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4023,7 +4099,7 @@ func (x *GetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQuota.ProtoReflect.Descriptor instead.
 func (*GetQuota) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{43}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetQuota) GetPath() string {
@@ -4042,7 +4118,7 @@ type DeclareCache struct {
 
 func (x *DeclareCache) Reset() {
 	*x = DeclareCache{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[44]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4054,7 +4130,7 @@ func (x *DeclareCache) String() string {
 func (*DeclareCache) ProtoMessage() {}
 
 func (x *DeclareCache) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[44]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4067,7 +4143,7 @@ func (x *DeclareCache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareCache.ProtoReflect.Descriptor instead.
 func (*DeclareCache) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{44}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DeclareCache) GetPath() string {
@@ -4086,7 +4162,7 @@ type DeleteTree struct {
 
 func (x *DeleteTree) Reset() {
 	*x = DeleteTree{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[45]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4098,7 +4174,7 @@ func (x *DeleteTree) String() string {
 func (*DeleteTree) ProtoMessage() {}
 
 func (x *DeleteTree) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[45]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4111,7 +4187,7 @@ func (x *DeleteTree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTree.ProtoReflect.Descriptor instead.
 func (*DeleteTree) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{45}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *DeleteTree) GetPath() string {
@@ -4132,7 +4208,7 @@ type Txn struct {
 
 func (x *Txn) Reset() {
 	*x = Txn{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[46]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4144,7 +4220,7 @@ func (x *Txn) String() string {
 func (*Txn) ProtoMessage() {}
 
 func (x *Txn) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[46]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4157,7 +4233,7 @@ func (x *Txn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Txn.ProtoReflect.Descriptor instead.
 func (*Txn) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{46}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Txn) GetGuards() []*Guard {
@@ -4197,7 +4273,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[47]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4209,7 +4285,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[47]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4222,7 +4298,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{47}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Guard) GetGuard() isGuard_Guard {
@@ -4321,7 +4397,7 @@ type GenerationIs struct {
 
 func (x *GenerationIs) Reset() {
 	*x = GenerationIs{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[48]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4333,7 +4409,7 @@ func (x *GenerationIs) String() string {
 func (*GenerationIs) ProtoMessage() {}
 
 func (x *GenerationIs) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[48]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4346,7 +4422,7 @@ func (x *GenerationIs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GenerationIs.ProtoReflect.Descriptor instead.
 func (*GenerationIs) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{48}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GenerationIs) GetPath() string {
@@ -4374,7 +4450,7 @@ type CounterCompares struct {
 
 func (x *CounterCompares) Reset() {
 	*x = CounterCompares{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[49]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4386,7 +4462,7 @@ func (x *CounterCompares) String() string {
 func (*CounterCompares) ProtoMessage() {}
 
 func (x *CounterCompares) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[49]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4399,7 +4475,7 @@ func (x *CounterCompares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterCompares.ProtoReflect.Descriptor instead.
 func (*CounterCompares) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{49}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CounterCompares) GetPath() string {
@@ -4441,7 +4517,7 @@ type TxnOperation struct {
 
 func (x *TxnOperation) Reset() {
 	*x = TxnOperation{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[50]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4453,7 +4529,7 @@ func (x *TxnOperation) String() string {
 func (*TxnOperation) ProtoMessage() {}
 
 func (x *TxnOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[50]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4466,7 +4542,7 @@ func (x *TxnOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnOperation.ProtoReflect.Descriptor instead.
 func (*TxnOperation) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{50}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *TxnOperation) GetOperation() isTxnOperation_Operation {
@@ -4597,7 +4673,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[51]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4609,7 +4685,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[51]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4622,7 +4698,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{51}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListLocks) GetBelow() string {
@@ -4663,7 +4739,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[52]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4675,7 +4751,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[52]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4688,7 +4764,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{52}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListSessions) GetAfter() uint64 {
@@ -4725,6 +4801,7 @@ type Outcome struct {
 	//	*Outcome_Locks
 	//	*Outcome_Sessions
 	//	*Outcome_Quota
+	//	*Outcome_Permit
 	Outcome       isOutcome_Outcome `protobuf_oneof:"outcome"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4732,7 +4809,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[53]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4744,7 +4821,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[53]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4757,7 +4834,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{53}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Outcome) GetOutcome() isOutcome_Outcome {
@@ -4911,6 +4988,15 @@ func (x *Outcome) GetQuota() *QuotaState {
 	return nil
 }
 
+func (x *Outcome) GetPermit() *FreePermit {
+	if x != nil {
+		if x, ok := x.Outcome.(*Outcome_Permit); ok {
+			return x.Permit
+		}
+	}
+	return nil
+}
+
 type isOutcome_Outcome interface {
 	isOutcome_Outcome()
 }
@@ -4979,6 +5065,10 @@ type Outcome_Quota struct {
 	Quota *QuotaState `protobuf:"bytes,16,opt,name=quota,proto3,oneof"`
 }
 
+type Outcome_Permit struct {
+	Permit *FreePermit `protobuf:"bytes,17,opt,name=permit,proto3,oneof"`
+}
+
 func (*Outcome_Failure) isOutcome_Outcome() {}
 
 func (*Outcome_Written) isOutcome_Outcome() {}
@@ -5011,6 +5101,8 @@ func (*Outcome_Sessions) isOutcome_Outcome() {}
 
 func (*Outcome_Quota) isOutcome_Outcome() {}
 
+func (*Outcome_Permit) isOutcome_Outcome() {}
+
 type Done struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -5019,7 +5111,7 @@ type Done struct {
 
 func (x *Done) Reset() {
 	*x = Done{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[54]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5031,7 +5123,7 @@ func (x *Done) String() string {
 func (*Done) ProtoMessage() {}
 
 func (x *Done) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[54]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5044,7 +5136,51 @@ func (x *Done) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Done.ProtoReflect.Descriptor instead.
 func (*Done) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{54}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{55}
+}
+
+type FreePermit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        *uint32                `protobuf:"varint,1,opt,name=number,proto3,oneof" json:"number,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FreePermit) Reset() {
+	*x = FreePermit{}
+	mi := &file_bramah_v1_bramah_proto_msgTypes[56]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FreePermit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FreePermit) ProtoMessage() {}
+
+func (x *FreePermit) ProtoReflect() protoreflect.Message {
+	mi := &file_bramah_v1_bramah_proto_msgTypes[56]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FreePermit.ProtoReflect.Descriptor instead.
+func (*FreePermit) Descriptor() ([]byte, []int) {
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{56}
+}
+
+func (x *FreePermit) GetNumber() uint32 {
+	if x != nil && x.Number != nil {
+		return *x.Number
+	}
+	return 0
 }
 
 type NodeOpened struct {
@@ -5060,7 +5196,7 @@ type NodeOpened struct {
 
 func (x *NodeOpened) Reset() {
 	*x = NodeOpened{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[55]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5072,7 +5208,7 @@ func (x *NodeOpened) String() string {
 func (*NodeOpened) ProtoMessage() {}
 
 func (x *NodeOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[55]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5085,7 +5221,7 @@ func (x *NodeOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeOpened.ProtoReflect.Descriptor instead.
 func (*NodeOpened) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{55}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *NodeOpened) GetHandle() uint64 {
@@ -5133,7 +5269,7 @@ type LockState struct {
 
 func (x *LockState) Reset() {
 	*x = LockState{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[56]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5145,7 +5281,7 @@ func (x *LockState) String() string {
 func (*LockState) ProtoMessage() {}
 
 func (x *LockState) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[56]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5158,7 +5294,7 @@ func (x *LockState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockState.ProtoReflect.Descriptor instead.
 func (*LockState) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{56}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *LockState) GetState() *HandleState {
@@ -5185,7 +5321,7 @@ type TxnDone struct {
 
 func (x *TxnDone) Reset() {
 	*x = TxnDone{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[57]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5197,7 +5333,7 @@ func (x *TxnDone) String() string {
 func (*TxnDone) ProtoMessage() {}
 
 func (x *TxnDone) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[57]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5210,7 +5346,7 @@ func (x *TxnDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnDone.ProtoReflect.Descriptor instead.
 func (*TxnDone) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{57}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *TxnDone) GetHeld() bool {
@@ -5237,7 +5373,7 @@ type AclSet struct {
 
 func (x *AclSet) Reset() {
 	*x = AclSet{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[58]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5249,7 +5385,7 @@ func (x *AclSet) String() string {
 func (*AclSet) ProtoMessage() {}
 
 func (x *AclSet) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[58]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5262,7 +5398,7 @@ func (x *AclSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AclSet.ProtoReflect.Descriptor instead.
 func (*AclSet) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{58}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AclSet) GetGeneration() uint64 {
@@ -5290,7 +5426,7 @@ type LockPage struct {
 
 func (x *LockPage) Reset() {
 	*x = LockPage{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[59]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5302,7 +5438,7 @@ func (x *LockPage) String() string {
 func (*LockPage) ProtoMessage() {}
 
 func (x *LockPage) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[59]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5315,7 +5451,7 @@ func (x *LockPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockPage.ProtoReflect.Descriptor instead.
 func (*LockPage) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{59}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *LockPage) GetLocks() []*LockInfo {
@@ -5351,7 +5487,7 @@ type WithheldLocks struct {
 
 func (x *WithheldLocks) Reset() {
 	*x = WithheldLocks{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[60]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5363,7 +5499,7 @@ func (x *WithheldLocks) String() string {
 func (*WithheldLocks) ProtoMessage() {}
 
 func (x *WithheldLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[60]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5376,7 +5512,7 @@ func (x *WithheldLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithheldLocks.ProtoReflect.Descriptor instead.
 func (*WithheldLocks) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{60}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *WithheldLocks) GetScope() []byte {
@@ -5425,7 +5561,7 @@ type LockInfo struct {
 
 func (x *LockInfo) Reset() {
 	*x = LockInfo{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[61]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5437,7 +5573,7 @@ func (x *LockInfo) String() string {
 func (*LockInfo) ProtoMessage() {}
 
 func (x *LockInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[61]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5450,7 +5586,7 @@ func (x *LockInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockInfo.ProtoReflect.Descriptor instead.
 func (*LockInfo) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{61}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LockInfo) GetPath() string {
@@ -5537,7 +5673,7 @@ type LockParty struct {
 
 func (x *LockParty) Reset() {
 	*x = LockParty{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[62]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5549,7 +5685,7 @@ func (x *LockParty) String() string {
 func (*LockParty) ProtoMessage() {}
 
 func (x *LockParty) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[62]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5562,7 +5698,7 @@ func (x *LockParty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockParty.ProtoReflect.Descriptor instead.
 func (*LockParty) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{62}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *LockParty) GetSession() uint64 {
@@ -5617,7 +5753,7 @@ type SessionPage struct {
 
 func (x *SessionPage) Reset() {
 	*x = SessionPage{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[63]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5629,7 +5765,7 @@ func (x *SessionPage) String() string {
 func (*SessionPage) ProtoMessage() {}
 
 func (x *SessionPage) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[63]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5642,7 +5778,7 @@ func (x *SessionPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionPage.ProtoReflect.Descriptor instead.
 func (*SessionPage) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{63}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SessionPage) GetSessions() []*SessionInfo {
@@ -5675,7 +5811,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[64]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5687,7 +5823,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[64]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5700,7 +5836,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{64}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SessionInfo) GetSession() uint64 {
@@ -5771,7 +5907,7 @@ type QuotaState struct {
 
 func (x *QuotaState) Reset() {
 	*x = QuotaState{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[65]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5783,7 +5919,7 @@ func (x *QuotaState) String() string {
 func (*QuotaState) ProtoMessage() {}
 
 func (x *QuotaState) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[65]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5796,7 +5932,7 @@ func (x *QuotaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaState.ProtoReflect.Descriptor instead.
 func (*QuotaState) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{65}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *QuotaState) GetNodes() uint64 {
@@ -5838,7 +5974,7 @@ type Written struct {
 
 func (x *Written) Reset() {
 	*x = Written{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[66]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5850,7 +5986,7 @@ func (x *Written) String() string {
 func (*Written) ProtoMessage() {}
 
 func (x *Written) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[66]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5863,7 +5999,7 @@ func (x *Written) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Written.ProtoReflect.Descriptor instead.
 func (*Written) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{66}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Written) GetGeneration() uint64 {
@@ -5896,7 +6032,7 @@ type Deleted struct {
 
 func (x *Deleted) Reset() {
 	*x = Deleted{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[67]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5908,7 +6044,7 @@ func (x *Deleted) String() string {
 func (*Deleted) ProtoMessage() {}
 
 func (x *Deleted) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[67]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5921,7 +6057,7 @@ func (x *Deleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deleted.ProtoReflect.Descriptor instead.
 func (*Deleted) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{67}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Deleted) GetRevision() uint64 {
@@ -5941,7 +6077,7 @@ type CounterValue struct {
 
 func (x *CounterValue) Reset() {
 	*x = CounterValue{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[68]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5953,7 +6089,7 @@ func (x *CounterValue) String() string {
 func (*CounterValue) ProtoMessage() {}
 
 func (x *CounterValue) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[68]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5966,7 +6102,7 @@ func (x *CounterValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterValue.ProtoReflect.Descriptor instead.
 func (*CounterValue) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{68}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CounterValue) GetValue() int64 {
@@ -5993,7 +6129,7 @@ type FileContents struct {
 
 func (x *FileContents) Reset() {
 	*x = FileContents{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[69]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6005,7 +6141,7 @@ func (x *FileContents) String() string {
 func (*FileContents) ProtoMessage() {}
 
 func (x *FileContents) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[69]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6018,7 +6154,7 @@ func (x *FileContents) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileContents.ProtoReflect.Descriptor instead.
 func (*FileContents) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{69}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *FileContents) GetContents() []byte {
@@ -6055,7 +6191,7 @@ type Stat struct {
 
 func (x *Stat) Reset() {
 	*x = Stat{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[70]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6067,7 +6203,7 @@ func (x *Stat) String() string {
 func (*Stat) ProtoMessage() {}
 
 func (x *Stat) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[70]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6080,7 +6216,7 @@ func (x *Stat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stat.ProtoReflect.Descriptor instead.
 func (*Stat) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{70}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Stat) GetKind() Kind {
@@ -6178,7 +6314,7 @@ type DirectoryPage struct {
 
 func (x *DirectoryPage) Reset() {
 	*x = DirectoryPage{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[71]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6190,7 +6326,7 @@ func (x *DirectoryPage) String() string {
 func (*DirectoryPage) ProtoMessage() {}
 
 func (x *DirectoryPage) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[71]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6203,7 +6339,7 @@ func (x *DirectoryPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryPage.ProtoReflect.Descriptor instead.
 func (*DirectoryPage) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{71}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DirectoryPage) GetEntries() []*DirectoryEntry {
@@ -6237,7 +6373,7 @@ type DirectoryEntry struct {
 
 func (x *DirectoryEntry) Reset() {
 	*x = DirectoryEntry{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[72]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6249,7 +6385,7 @@ func (x *DirectoryEntry) String() string {
 func (*DirectoryEntry) ProtoMessage() {}
 
 func (x *DirectoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[72]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6262,7 +6398,7 @@ func (x *DirectoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryEntry.ProtoReflect.Descriptor instead.
 func (*DirectoryEntry) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{72}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *DirectoryEntry) GetName() string {
@@ -6295,7 +6431,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[73]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6307,7 +6443,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[73]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6320,7 +6456,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{73}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Failure) GetCode() Failure_Code {
@@ -6388,7 +6524,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[74]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6400,7 +6536,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[74]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6413,7 +6549,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{74}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *StatusRequest) GetDigest() bool {
@@ -6474,7 +6610,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[75]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6486,7 +6622,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[75]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6499,7 +6635,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{75}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *StatusReply) GetCell() string {
@@ -6821,7 +6957,7 @@ type PeerLink struct {
 
 func (x *PeerLink) Reset() {
 	*x = PeerLink{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[76]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6833,7 +6969,7 @@ func (x *PeerLink) String() string {
 func (*PeerLink) ProtoMessage() {}
 
 func (x *PeerLink) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[76]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6846,7 +6982,7 @@ func (x *PeerLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerLink.ProtoReflect.Descriptor instead.
 func (*PeerLink) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{76}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *PeerLink) GetReplica() uint64 {
@@ -6938,7 +7074,7 @@ type KeyspaceStatus struct {
 
 func (x *KeyspaceStatus) Reset() {
 	*x = KeyspaceStatus{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[77]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6950,7 +7086,7 @@ func (x *KeyspaceStatus) String() string {
 func (*KeyspaceStatus) ProtoMessage() {}
 
 func (x *KeyspaceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[77]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6963,7 +7099,7 @@ func (x *KeyspaceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyspaceStatus.ProtoReflect.Descriptor instead.
 func (*KeyspaceStatus) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{77}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *KeyspaceStatus) GetRevision() uint64 {
@@ -7058,7 +7194,7 @@ type EtcdMove struct {
 
 func (x *EtcdMove) Reset() {
 	*x = EtcdMove{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7070,7 +7206,7 @@ func (x *EtcdMove) String() string {
 func (*EtcdMove) ProtoMessage() {}
 
 func (x *EtcdMove) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7083,7 +7219,7 @@ func (x *EtcdMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdMove.ProtoReflect.Descriptor instead.
 func (*EtcdMove) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{78}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *EtcdMove) GetState() string {
@@ -7145,7 +7281,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7157,7 +7293,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7170,7 +7306,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{79}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Warning) GetAbout() string {
@@ -7201,7 +7337,7 @@ type ScheduledBackups struct {
 
 func (x *ScheduledBackups) Reset() {
 	*x = ScheduledBackups{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7213,7 +7349,7 @@ func (x *ScheduledBackups) String() string {
 func (*ScheduledBackups) ProtoMessage() {}
 
 func (x *ScheduledBackups) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7226,7 +7362,7 @@ func (x *ScheduledBackups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduledBackups.ProtoReflect.Descriptor instead.
 func (*ScheduledBackups) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{80}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ScheduledBackups) GetNewest() string {
@@ -7282,7 +7418,7 @@ type ElectionTimes struct {
 
 func (x *ElectionTimes) Reset() {
 	*x = ElectionTimes{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7294,7 +7430,7 @@ func (x *ElectionTimes) String() string {
 func (*ElectionTimes) ProtoMessage() {}
 
 func (x *ElectionTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7307,7 +7443,7 @@ func (x *ElectionTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectionTimes.ProtoReflect.Descriptor instead.
 func (*ElectionTimes) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{81}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ElectionTimes) GetHeartbeatUs() uint64 {
@@ -7342,7 +7478,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7354,7 +7490,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7367,7 +7503,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{82}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Traffic) GetWrites() []uint64 {
@@ -7411,7 +7547,7 @@ type ChangeMembersRequest struct {
 
 func (x *ChangeMembersRequest) Reset() {
 	*x = ChangeMembersRequest{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7423,7 +7559,7 @@ func (x *ChangeMembersRequest) String() string {
 func (*ChangeMembersRequest) ProtoMessage() {}
 
 func (x *ChangeMembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7436,7 +7572,7 @@ func (x *ChangeMembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembersRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembersRequest) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{83}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ChangeMembersRequest) GetDeadlineMs() uint32 {
@@ -7580,7 +7716,7 @@ type MemberAddresses struct {
 
 func (x *MemberAddresses) Reset() {
 	*x = MemberAddresses{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7592,7 +7728,7 @@ func (x *MemberAddresses) String() string {
 func (*MemberAddresses) ProtoMessage() {}
 
 func (x *MemberAddresses) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7605,7 +7741,7 @@ func (x *MemberAddresses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberAddresses.ProtoReflect.Descriptor instead.
 func (*MemberAddresses) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{84}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *MemberAddresses) GetReplica() uint64 {
@@ -7638,7 +7774,7 @@ type ReplicaNumbers struct {
 
 func (x *ReplicaNumbers) Reset() {
 	*x = ReplicaNumbers{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7650,7 +7786,7 @@ func (x *ReplicaNumbers) String() string {
 func (*ReplicaNumbers) ProtoMessage() {}
 
 func (x *ReplicaNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7663,7 +7799,7 @@ func (x *ReplicaNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNumbers.ProtoReflect.Descriptor instead.
 func (*ReplicaNumbers) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{85}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ReplicaNumbers) GetReplicas() []uint64 {
@@ -7683,7 +7819,7 @@ type ReplaceMember struct {
 
 func (x *ReplaceMember) Reset() {
 	*x = ReplaceMember{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7695,7 +7831,7 @@ func (x *ReplaceMember) String() string {
 func (*ReplaceMember) ProtoMessage() {}
 
 func (x *ReplaceMember) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7708,7 +7844,7 @@ func (x *ReplaceMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceMember.ProtoReflect.Descriptor instead.
 func (*ReplaceMember) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{86}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ReplaceMember) GetOld() uint64 {
@@ -7735,7 +7871,7 @@ type ChangeMembersReply struct {
 
 func (x *ChangeMembersReply) Reset() {
 	*x = ChangeMembersReply{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7747,7 +7883,7 @@ func (x *ChangeMembersReply) String() string {
 func (*ChangeMembersReply) ProtoMessage() {}
 
 func (x *ChangeMembersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7760,7 +7896,7 @@ func (x *ChangeMembersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembersReply.ProtoReflect.Descriptor instead.
 func (*ChangeMembersReply) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{87}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ChangeMembersReply) GetFailure() *Failure {
@@ -8027,7 +8163,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x04read\x18\x01 \x01(\tR\x04read\x12\x14\n" +
 	"\x05write\x18\x02 \x01(\tR\x05write\x12\x1d\n" +
 	"\n" +
-	"change_acl\x18\x03 \x01(\tR\tchangeAcl\"\xe5\x01\n" +
+	"change_acl\x18\x03 \x01(\tR\tchangeAcl\"\x95\x02\n" +
 	"\bOpenNode\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12#\n" +
 	"\x04mode\x18\x02 \x01(\v2\x0f.bramah.v1.ModeR\x04mode\x12+\n" +
@@ -8036,14 +8172,17 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x06within\x18\x05 \x01(\x04R\x06within\x12\x1f\n" +
 	"\vtry_acquire\x18\x06 \x01(\bR\n" +
 	"tryAcquire\x12\x16\n" +
-	"\x06shared\x18\a \x01(\bR\x06shared\"\xbe\x01\n" +
+	"\x06shared\x18\a \x01(\bR\x06shared\x12\x18\n" +
+	"\apermits\x18\b \x01(\rR\apermits\x12\x14\n" +
+	"\x05owner\x18\t \x01(\tR\x05owner\"\xeb\x01\n" +
 	"\bCreation\x12\x12\n" +
 	"\x04must\x18\x01 \x01(\bR\x04must\x12#\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x0f.bramah.v1.KindR\x04kind\x12\x1c\n" +
 	"\tephemeral\x18\x03 \x01(\bR\tephemeral\x12\x1a\n" +
 	"\bcontents\x18\x04 \x01(\fR\bcontents\x12%\n" +
 	"\x03acl\x18\x05 \x01(\v2\x13.bramah.v1.AclNamesR\x03acl\x12\x18\n" +
-	"\aparents\x18\x06 \x01(\bR\aparents\"(\n" +
+	"\aparents\x18\x06 \x01(\bR\aparents\x12+\n" +
+	"\x11ephemeral_parents\x18\a \x01(\bR\x10ephemeralParents\"(\n" +
 	"\fCloseHandles\x12\x18\n" +
 	"\ahandles\x18\x01 \x03(\x04R\ahandles\"M\n" +
 	"\aAcquire\x12\x16\n" +
@@ -8073,16 +8212,19 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\rreset_counter\x18\x04 \x01(\v2\x17.bramah.v1.ResetCounterH\x00R\fresetCounter\x12,\n" +
 	"\aset_acl\x18\x05 \x01(\v2\x11.bramah.v1.SetAclH\x00R\x06setAcl\x12+\n" +
 	"\x06delete\x18\x06 \x01(\v2\x11.bramah.v1.DeleteH\x00R\x06deleteB\x06\n" +
-	"\x04verb\"\xb4\x02\n" +
+	"\x04verb\"\xe5\x02\n" +
 	"\fReadOnHandle\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\x04R\x06handle\x124\n" +
 	"\bcontents\x18\x02 \x01(\v2\x16.bramah.v1.GetContentsH\x00R\bcontents\x12(\n" +
 	"\x04stat\x18\x03 \x01(\v2\x12.bramah.v1.GetStatH\x00R\x04stat\x121\n" +
 	"\acounter\x18\x04 \x01(\v2\x15.bramah.v1.GetCounterH\x00R\acounter\x128\n" +
 	"\tdirectory\x18\x05 \x01(\v2\x18.bramah.v1.ReadDirectoryH\x00R\tdirectory\x127\n" +
-	"\tsequencer\x18\x06 \x01(\v2\x17.bramah.v1.GetSequencerH\x00R\tsequencerB\x06\n" +
+	"\tsequencer\x18\x06 \x01(\v2\x17.bramah.v1.GetSequencerH\x00R\tsequencer\x12/\n" +
+	"\x06permit\x18\a \x01(\v2\x15.bramah.v1.FindPermitH\x00R\x06permitB\x06\n" +
 	"\x04verb\"\x0e\n" +
-	"\fGetSequencer\"\x83\x01\n" +
+	"\fGetSequencer\"\f\n" +
+	"\n" +
+	"FindPermit\"\x83\x01\n" +
 	"\x06SetAcl\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12)\n" +
 	"\x05names\x18\x02 \x01(\v2\x13.bramah.v1.AclNamesR\x05names\x12(\n" +
@@ -8152,7 +8294,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"waited_for\x18\x04 \x01(\bR\twaitedFor\":\n" +
 	"\fListSessions\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\rR\x05limit\"\x9c\x06\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\"\xcd\x06\n" +
 	"\aOutcome\x12.\n" +
 	"\afailure\x18\x01 \x01(\v2\x12.bramah.v1.FailureH\x00R\afailure\x12.\n" +
 	"\awritten\x18\x02 \x01(\v2\x12.bramah.v1.WrittenH\x00R\awritten\x12.\n" +
@@ -8171,9 +8313,14 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\tsequencer\x18\r \x01(\v2\x14.bramah.v1.SequencerH\x00R\tsequencer\x12+\n" +
 	"\x05locks\x18\x0e \x01(\v2\x13.bramah.v1.LockPageH\x00R\x05locks\x124\n" +
 	"\bsessions\x18\x0f \x01(\v2\x16.bramah.v1.SessionPageH\x00R\bsessions\x12-\n" +
-	"\x05quota\x18\x10 \x01(\v2\x15.bramah.v1.QuotaStateH\x00R\x05quotaB\t\n" +
+	"\x05quota\x18\x10 \x01(\v2\x15.bramah.v1.QuotaStateH\x00R\x05quota\x12/\n" +
+	"\x06permit\x18\x11 \x01(\v2\x15.bramah.v1.FreePermitH\x00R\x06permitB\t\n" +
 	"\aoutcome\"\x06\n" +
-	"\x04Done\"\xa0\x01\n" +
+	"\x04Done\"4\n" +
+	"\n" +
+	"FreePermit\x12\x1b\n" +
+	"\x06number\x18\x01 \x01(\rH\x00R\x06number\x88\x01\x01B\t\n" +
+	"\a_number\"\xa0\x01\n" +
 	"\n" +
 	"NodeOpened\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\x04R\x06handle\x12\x1a\n" +
@@ -8489,7 +8636,7 @@ func file_bramah_v1_bramah_proto_rawDescGZIP() []byte {
 }
 
 var file_bramah_v1_bramah_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_bramah_v1_bramah_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
+var file_bramah_v1_bramah_proto_msgTypes = make([]protoimpl.MessageInfo, 90)
 var file_bramah_v1_bramah_proto_goTypes = []any{
 	(Kind)(0),                       // 0: bramah.v1.Kind
 	(Event_Kind)(0),                 // 1: bramah.v1.Event.Kind
@@ -8539,53 +8686,55 @@ var file_bramah_v1_bramah_proto_goTypes = []any{
 	(*OnHandle)(nil),                // 45: bramah.v1.OnHandle
 	(*ReadOnHandle)(nil),            // 46: bramah.v1.ReadOnHandle
 	(*GetSequencer)(nil),            // 47: bramah.v1.GetSequencer
-	(*SetAcl)(nil),                  // 48: bramah.v1.SetAcl
-	(*SetQuota)(nil),                // 49: bramah.v1.SetQuota
-	(*GetQuota)(nil),                // 50: bramah.v1.GetQuota
-	(*DeclareCache)(nil),            // 51: bramah.v1.DeclareCache
-	(*DeleteTree)(nil),              // 52: bramah.v1.DeleteTree
-	(*Txn)(nil),                     // 53: bramah.v1.Txn
-	(*Guard)(nil),                   // 54: bramah.v1.Guard
-	(*GenerationIs)(nil),            // 55: bramah.v1.GenerationIs
-	(*CounterCompares)(nil),         // 56: bramah.v1.CounterCompares
-	(*TxnOperation)(nil),            // 57: bramah.v1.TxnOperation
-	(*ListLocks)(nil),               // 58: bramah.v1.ListLocks
-	(*ListSessions)(nil),            // 59: bramah.v1.ListSessions
-	(*Outcome)(nil),                 // 60: bramah.v1.Outcome
-	(*Done)(nil),                    // 61: bramah.v1.Done
-	(*NodeOpened)(nil),              // 62: bramah.v1.NodeOpened
-	(*LockState)(nil),               // 63: bramah.v1.LockState
-	(*TxnDone)(nil),                 // 64: bramah.v1.TxnDone
-	(*AclSet)(nil),                  // 65: bramah.v1.AclSet
-	(*LockPage)(nil),                // 66: bramah.v1.LockPage
-	(*WithheldLocks)(nil),           // 67: bramah.v1.WithheldLocks
-	(*LockInfo)(nil),                // 68: bramah.v1.LockInfo
-	(*LockParty)(nil),               // 69: bramah.v1.LockParty
-	(*SessionPage)(nil),             // 70: bramah.v1.SessionPage
-	(*SessionInfo)(nil),             // 71: bramah.v1.SessionInfo
-	(*QuotaState)(nil),              // 72: bramah.v1.QuotaState
-	(*Written)(nil),                 // 73: bramah.v1.Written
-	(*Deleted)(nil),                 // 74: bramah.v1.Deleted
-	(*CounterValue)(nil),            // 75: bramah.v1.CounterValue
-	(*FileContents)(nil),            // 76: bramah.v1.FileContents
-	(*Stat)(nil),                    // 77: bramah.v1.Stat
-	(*DirectoryPage)(nil),           // 78: bramah.v1.DirectoryPage
-	(*DirectoryEntry)(nil),          // 79: bramah.v1.DirectoryEntry
-	(*Failure)(nil),                 // 80: bramah.v1.Failure
-	(*StatusRequest)(nil),           // 81: bramah.v1.StatusRequest
-	(*StatusReply)(nil),             // 82: bramah.v1.StatusReply
-	(*PeerLink)(nil),                // 83: bramah.v1.PeerLink
-	(*KeyspaceStatus)(nil),          // 84: bramah.v1.KeyspaceStatus
-	(*EtcdMove)(nil),                // 85: bramah.v1.EtcdMove
-	(*Warning)(nil),                 // 86: bramah.v1.Warning
-	(*ScheduledBackups)(nil),        // 87: bramah.v1.ScheduledBackups
-	(*ElectionTimes)(nil),           // 88: bramah.v1.ElectionTimes
-	(*Traffic)(nil),                 // 89: bramah.v1.Traffic
-	(*ChangeMembersRequest)(nil),    // 90: bramah.v1.ChangeMembersRequest
-	(*MemberAddresses)(nil),         // 91: bramah.v1.MemberAddresses
-	(*ReplicaNumbers)(nil),          // 92: bramah.v1.ReplicaNumbers
-	(*ReplaceMember)(nil),           // 93: bramah.v1.ReplaceMember
-	(*ChangeMembersReply)(nil),      // 94: bramah.v1.ChangeMembersReply
+	(*FindPermit)(nil),              // 48: bramah.v1.FindPermit
+	(*SetAcl)(nil),                  // 49: bramah.v1.SetAcl
+	(*SetQuota)(nil),                // 50: bramah.v1.SetQuota
+	(*GetQuota)(nil),                // 51: bramah.v1.GetQuota
+	(*DeclareCache)(nil),            // 52: bramah.v1.DeclareCache
+	(*DeleteTree)(nil),              // 53: bramah.v1.DeleteTree
+	(*Txn)(nil),                     // 54: bramah.v1.Txn
+	(*Guard)(nil),                   // 55: bramah.v1.Guard
+	(*GenerationIs)(nil),            // 56: bramah.v1.GenerationIs
+	(*CounterCompares)(nil),         // 57: bramah.v1.CounterCompares
+	(*TxnOperation)(nil),            // 58: bramah.v1.TxnOperation
+	(*ListLocks)(nil),               // 59: bramah.v1.ListLocks
+	(*ListSessions)(nil),            // 60: bramah.v1.ListSessions
+	(*Outcome)(nil),                 // 61: bramah.v1.Outcome
+	(*Done)(nil),                    // 62: bramah.v1.Done
+	(*FreePermit)(nil),              // 63: bramah.v1.FreePermit
+	(*NodeOpened)(nil),              // 64: bramah.v1.NodeOpened
+	(*LockState)(nil),               // 65: bramah.v1.LockState
+	(*TxnDone)(nil),                 // 66: bramah.v1.TxnDone
+	(*AclSet)(nil),                  // 67: bramah.v1.AclSet
+	(*LockPage)(nil),                // 68: bramah.v1.LockPage
+	(*WithheldLocks)(nil),           // 69: bramah.v1.WithheldLocks
+	(*LockInfo)(nil),                // 70: bramah.v1.LockInfo
+	(*LockParty)(nil),               // 71: bramah.v1.LockParty
+	(*SessionPage)(nil),             // 72: bramah.v1.SessionPage
+	(*SessionInfo)(nil),             // 73: bramah.v1.SessionInfo
+	(*QuotaState)(nil),              // 74: bramah.v1.QuotaState
+	(*Written)(nil),                 // 75: bramah.v1.Written
+	(*Deleted)(nil),                 // 76: bramah.v1.Deleted
+	(*CounterValue)(nil),            // 77: bramah.v1.CounterValue
+	(*FileContents)(nil),            // 78: bramah.v1.FileContents
+	(*Stat)(nil),                    // 79: bramah.v1.Stat
+	(*DirectoryPage)(nil),           // 80: bramah.v1.DirectoryPage
+	(*DirectoryEntry)(nil),          // 81: bramah.v1.DirectoryEntry
+	(*Failure)(nil),                 // 82: bramah.v1.Failure
+	(*StatusRequest)(nil),           // 83: bramah.v1.StatusRequest
+	(*StatusReply)(nil),             // 84: bramah.v1.StatusReply
+	(*PeerLink)(nil),                // 85: bramah.v1.PeerLink
+	(*KeyspaceStatus)(nil),          // 86: bramah.v1.KeyspaceStatus
+	(*EtcdMove)(nil),                // 87: bramah.v1.EtcdMove
+	(*Warning)(nil),                 // 88: bramah.v1.Warning
+	(*ScheduledBackups)(nil),        // 89: bramah.v1.ScheduledBackups
+	(*ElectionTimes)(nil),           // 90: bramah.v1.ElectionTimes
+	(*Traffic)(nil),                 // 91: bramah.v1.Traffic
+	(*ChangeMembersRequest)(nil),    // 92: bramah.v1.ChangeMembersRequest
+	(*MemberAddresses)(nil),         // 93: bramah.v1.MemberAddresses
+	(*ReplicaNumbers)(nil),          // 94: bramah.v1.ReplicaNumbers
+	(*ReplaceMember)(nil),           // 95: bramah.v1.ReplaceMember
+	(*ChangeMembersReply)(nil),      // 96: bramah.v1.ChangeMembersReply
 }
 var file_bramah_v1_bramah_proto_depIdxs = []int32{
 	15,  // 0: bramah.v1.SessionRequest.open:type_name -> bramah.v1.OpenSession
@@ -8595,14 +8744,14 @@ var file_bramah_v1_bramah_proto_depIdxs = []int32{
 	1,   // 4: bramah.v1.Watch.kinds:type_name -> bramah.v1.Event.Kind
 	1,   // 5: bramah.v1.Event.kind:type_name -> bramah.v1.Event.Kind
 	0,   // 6: bramah.v1.Event.node:type_name -> bramah.v1.Kind
-	80,  // 7: bramah.v1.WatchState.failure:type_name -> bramah.v1.Failure
+	82,  // 7: bramah.v1.WatchState.failure:type_name -> bramah.v1.Failure
 	2,   // 8: bramah.v1.HandleState.place:type_name -> bramah.v1.HandleState.Place
 	14,  // 9: bramah.v1.HandleState.embargo:type_name -> bramah.v1.Embargo
 	3,   // 10: bramah.v1.Embargo.cause:type_name -> bramah.v1.Embargo.Cause
 	24,  // 11: bramah.v1.SessionCall.operation:type_name -> bramah.v1.Operation
 	18,  // 12: bramah.v1.SessionReply.opened:type_name -> bramah.v1.Opened
 	21,  // 13: bramah.v1.SessionReply.answers:type_name -> bramah.v1.Answer
-	80,  // 14: bramah.v1.SessionReply.ended:type_name -> bramah.v1.Failure
+	82,  // 14: bramah.v1.SessionReply.ended:type_name -> bramah.v1.Failure
 	19,  // 15: bramah.v1.SessionReply.leader:type_name -> bramah.v1.Leader
 	20,  // 16: bramah.v1.SessionReply.members:type_name -> bramah.v1.Member
 	11,  // 17: bramah.v1.SessionReply.events:type_name -> bramah.v1.Event
@@ -8610,9 +8759,9 @@ var file_bramah_v1_bramah_proto_depIdxs = []int32{
 	13,  // 19: bramah.v1.SessionReply.handles:type_name -> bramah.v1.HandleState
 	9,   // 20: bramah.v1.SessionReply.cache:type_name -> bramah.v1.CacheReply
 	20,  // 21: bramah.v1.Opened.members:type_name -> bramah.v1.Member
-	60,  // 22: bramah.v1.Answer.outcome:type_name -> bramah.v1.Outcome
+	61,  // 22: bramah.v1.Answer.outcome:type_name -> bramah.v1.Outcome
 	24,  // 23: bramah.v1.CallRequest.operation:type_name -> bramah.v1.Operation
-	60,  // 24: bramah.v1.CallReply.outcome:type_name -> bramah.v1.Outcome
+	61,  // 24: bramah.v1.CallReply.outcome:type_name -> bramah.v1.Outcome
 	25,  // 25: bramah.v1.Operation.set_contents:type_name -> bramah.v1.SetContents
 	26,  // 26: bramah.v1.Operation.create_directory:type_name -> bramah.v1.CreateDirectory
 	27,  // 27: bramah.v1.Operation.delete:type_name -> bramah.v1.Delete
@@ -8625,20 +8774,20 @@ var file_bramah_v1_bramah_proto_depIdxs = []int32{
 	41,  // 34: bramah.v1.Operation.release:type_name -> bramah.v1.Release
 	43,  // 35: bramah.v1.Operation.set_sequencer:type_name -> bramah.v1.SetSequencer
 	45,  // 36: bramah.v1.Operation.on_handle:type_name -> bramah.v1.OnHandle
-	48,  // 37: bramah.v1.Operation.set_acl:type_name -> bramah.v1.SetAcl
-	49,  // 38: bramah.v1.Operation.set_quota:type_name -> bramah.v1.SetQuota
-	52,  // 39: bramah.v1.Operation.delete_tree:type_name -> bramah.v1.DeleteTree
+	49,  // 37: bramah.v1.Operation.set_acl:type_name -> bramah.v1.SetAcl
+	50,  // 38: bramah.v1.Operation.set_quota:type_name -> bramah.v1.SetQuota
+	53,  // 39: bramah.v1.Operation.delete_tree:type_name -> bramah.v1.DeleteTree
 	30,  // 40: bramah.v1.Operation.get_contents:type_name -> bramah.v1.GetContents
 	31,  // 41: bramah.v1.Operation.get_stat:type_name -> bramah.v1.GetStat
 	33,  // 42: bramah.v1.Operation.read_directory:type_name -> bramah.v1.ReadDirectory
 	32,  // 43: bramah.v1.Operation.get_counter:type_name -> bramah.v1.GetCounter
-	53,  // 44: bramah.v1.Operation.txn:type_name -> bramah.v1.Txn
+	54,  // 44: bramah.v1.Operation.txn:type_name -> bramah.v1.Txn
 	46,  // 45: bramah.v1.Operation.read_on_handle:type_name -> bramah.v1.ReadOnHandle
 	44,  // 46: bramah.v1.Operation.check_sequencer:type_name -> bramah.v1.CheckSequencer
-	58,  // 47: bramah.v1.Operation.list_locks:type_name -> bramah.v1.ListLocks
-	59,  // 48: bramah.v1.Operation.list_sessions:type_name -> bramah.v1.ListSessions
-	50,  // 49: bramah.v1.Operation.get_quota:type_name -> bramah.v1.GetQuota
-	51,  // 50: bramah.v1.Operation.declare_cache:type_name -> bramah.v1.DeclareCache
+	59,  // 47: bramah.v1.Operation.list_locks:type_name -> bramah.v1.ListLocks
+	60,  // 48: bramah.v1.Operation.list_sessions:type_name -> bramah.v1.ListSessions
+	51,  // 49: bramah.v1.Operation.get_quota:type_name -> bramah.v1.GetQuota
+	52,  // 50: bramah.v1.Operation.declare_cache:type_name -> bramah.v1.DeclareCache
 	34,  // 51: bramah.v1.OpenNode.mode:type_name -> bramah.v1.Mode
 	37,  // 52: bramah.v1.OpenNode.create:type_name -> bramah.v1.Creation
 	0,   // 53: bramah.v1.Creation.kind:type_name -> bramah.v1.Kind
@@ -8648,91 +8797,93 @@ var file_bramah_v1_bramah_proto_depIdxs = []int32{
 	25,  // 57: bramah.v1.OnHandle.set_contents:type_name -> bramah.v1.SetContents
 	28,  // 58: bramah.v1.OnHandle.increment:type_name -> bramah.v1.Increment
 	29,  // 59: bramah.v1.OnHandle.reset_counter:type_name -> bramah.v1.ResetCounter
-	48,  // 60: bramah.v1.OnHandle.set_acl:type_name -> bramah.v1.SetAcl
+	49,  // 60: bramah.v1.OnHandle.set_acl:type_name -> bramah.v1.SetAcl
 	27,  // 61: bramah.v1.OnHandle.delete:type_name -> bramah.v1.Delete
 	30,  // 62: bramah.v1.ReadOnHandle.contents:type_name -> bramah.v1.GetContents
 	31,  // 63: bramah.v1.ReadOnHandle.stat:type_name -> bramah.v1.GetStat
 	32,  // 64: bramah.v1.ReadOnHandle.counter:type_name -> bramah.v1.GetCounter
 	33,  // 65: bramah.v1.ReadOnHandle.directory:type_name -> bramah.v1.ReadDirectory
 	47,  // 66: bramah.v1.ReadOnHandle.sequencer:type_name -> bramah.v1.GetSequencer
-	35,  // 67: bramah.v1.SetAcl.names:type_name -> bramah.v1.AclNames
-	54,  // 68: bramah.v1.Txn.guards:type_name -> bramah.v1.Guard
-	57,  // 69: bramah.v1.Txn.then:type_name -> bramah.v1.TxnOperation
-	57,  // 70: bramah.v1.Txn.otherwise:type_name -> bramah.v1.TxnOperation
-	55,  // 71: bramah.v1.Guard.generation:type_name -> bramah.v1.GenerationIs
-	42,  // 72: bramah.v1.Guard.held:type_name -> bramah.v1.Sequencer
-	56,  // 73: bramah.v1.Guard.counter:type_name -> bramah.v1.CounterCompares
-	4,   // 74: bramah.v1.CounterCompares.comparison:type_name -> bramah.v1.CounterCompares.Comparison
-	25,  // 75: bramah.v1.TxnOperation.set_contents:type_name -> bramah.v1.SetContents
-	26,  // 76: bramah.v1.TxnOperation.create_directory:type_name -> bramah.v1.CreateDirectory
-	27,  // 77: bramah.v1.TxnOperation.delete:type_name -> bramah.v1.Delete
-	52,  // 78: bramah.v1.TxnOperation.delete_tree:type_name -> bramah.v1.DeleteTree
-	28,  // 79: bramah.v1.TxnOperation.increment:type_name -> bramah.v1.Increment
-	29,  // 80: bramah.v1.TxnOperation.reset_counter:type_name -> bramah.v1.ResetCounter
-	48,  // 81: bramah.v1.TxnOperation.set_acl:type_name -> bramah.v1.SetAcl
-	80,  // 82: bramah.v1.Outcome.failure:type_name -> bramah.v1.Failure
-	73,  // 83: bramah.v1.Outcome.written:type_name -> bramah.v1.Written
-	74,  // 84: bramah.v1.Outcome.deleted:type_name -> bramah.v1.Deleted
-	75,  // 85: bramah.v1.Outcome.counter:type_name -> bramah.v1.CounterValue
-	76,  // 86: bramah.v1.Outcome.contents:type_name -> bramah.v1.FileContents
-	77,  // 87: bramah.v1.Outcome.stat:type_name -> bramah.v1.Stat
-	78,  // 88: bramah.v1.Outcome.directory:type_name -> bramah.v1.DirectoryPage
-	61,  // 89: bramah.v1.Outcome.done:type_name -> bramah.v1.Done
-	62,  // 90: bramah.v1.Outcome.node_opened:type_name -> bramah.v1.NodeOpened
-	63,  // 91: bramah.v1.Outcome.lock:type_name -> bramah.v1.LockState
-	64,  // 92: bramah.v1.Outcome.txn:type_name -> bramah.v1.TxnDone
-	65,  // 93: bramah.v1.Outcome.acl_set:type_name -> bramah.v1.AclSet
-	42,  // 94: bramah.v1.Outcome.sequencer:type_name -> bramah.v1.Sequencer
-	66,  // 95: bramah.v1.Outcome.locks:type_name -> bramah.v1.LockPage
-	70,  // 96: bramah.v1.Outcome.sessions:type_name -> bramah.v1.SessionPage
-	72,  // 97: bramah.v1.Outcome.quota:type_name -> bramah.v1.QuotaState
-	13,  // 98: bramah.v1.LockState.state:type_name -> bramah.v1.HandleState
-	60,  // 99: bramah.v1.TxnDone.outcomes:type_name -> bramah.v1.Outcome
-	68,  // 100: bramah.v1.LockPage.locks:type_name -> bramah.v1.LockInfo
-	67,  // 101: bramah.v1.LockPage.withheld:type_name -> bramah.v1.WithheldLocks
-	14,  // 102: bramah.v1.WithheldLocks.embargo:type_name -> bramah.v1.Embargo
-	69,  // 103: bramah.v1.LockInfo.holders:type_name -> bramah.v1.LockParty
-	69,  // 104: bramah.v1.LockInfo.waiters:type_name -> bramah.v1.LockParty
-	71,  // 105: bramah.v1.SessionPage.sessions:type_name -> bramah.v1.SessionInfo
-	77,  // 106: bramah.v1.FileContents.stat:type_name -> bramah.v1.Stat
-	0,   // 107: bramah.v1.Stat.kind:type_name -> bramah.v1.Kind
-	35,  // 108: bramah.v1.Stat.acl:type_name -> bramah.v1.AclNames
-	79,  // 109: bramah.v1.DirectoryPage.entries:type_name -> bramah.v1.DirectoryEntry
-	77,  // 110: bramah.v1.DirectoryEntry.stat:type_name -> bramah.v1.Stat
-	5,   // 111: bramah.v1.Failure.code:type_name -> bramah.v1.Failure.Code
-	6,   // 112: bramah.v1.Failure.reason:type_name -> bramah.v1.Failure.Reason
-	19,  // 113: bramah.v1.StatusReply.leader:type_name -> bramah.v1.Leader
-	20,  // 114: bramah.v1.StatusReply.members:type_name -> bramah.v1.Member
-	86,  // 115: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
-	87,  // 116: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
-	88,  // 117: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
-	89,  // 118: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
-	84,  // 119: bramah.v1.StatusReply.keyspace:type_name -> bramah.v1.KeyspaceStatus
-	83,  // 120: bramah.v1.StatusReply.links:type_name -> bramah.v1.PeerLink
-	85,  // 121: bramah.v1.StatusReply.etcd_move:type_name -> bramah.v1.EtcdMove
-	91,  // 122: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
-	92,  // 123: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
-	92,  // 124: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
-	92,  // 125: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
-	93,  // 126: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
-	91,  // 127: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
-	92,  // 128: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
-	91,  // 129: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
-	80,  // 130: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
-	20,  // 131: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
-	7,   // 132: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
-	22,  // 133: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
-	81,  // 134: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
-	90,  // 135: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
-	17,  // 136: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
-	23,  // 137: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
-	82,  // 138: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
-	94,  // 139: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
-	136, // [136:140] is the sub-list for method output_type
-	132, // [132:136] is the sub-list for method input_type
-	132, // [132:132] is the sub-list for extension type_name
-	132, // [132:132] is the sub-list for extension extendee
-	0,   // [0:132] is the sub-list for field type_name
+	48,  // 67: bramah.v1.ReadOnHandle.permit:type_name -> bramah.v1.FindPermit
+	35,  // 68: bramah.v1.SetAcl.names:type_name -> bramah.v1.AclNames
+	55,  // 69: bramah.v1.Txn.guards:type_name -> bramah.v1.Guard
+	58,  // 70: bramah.v1.Txn.then:type_name -> bramah.v1.TxnOperation
+	58,  // 71: bramah.v1.Txn.otherwise:type_name -> bramah.v1.TxnOperation
+	56,  // 72: bramah.v1.Guard.generation:type_name -> bramah.v1.GenerationIs
+	42,  // 73: bramah.v1.Guard.held:type_name -> bramah.v1.Sequencer
+	57,  // 74: bramah.v1.Guard.counter:type_name -> bramah.v1.CounterCompares
+	4,   // 75: bramah.v1.CounterCompares.comparison:type_name -> bramah.v1.CounterCompares.Comparison
+	25,  // 76: bramah.v1.TxnOperation.set_contents:type_name -> bramah.v1.SetContents
+	26,  // 77: bramah.v1.TxnOperation.create_directory:type_name -> bramah.v1.CreateDirectory
+	27,  // 78: bramah.v1.TxnOperation.delete:type_name -> bramah.v1.Delete
+	53,  // 79: bramah.v1.TxnOperation.delete_tree:type_name -> bramah.v1.DeleteTree
+	28,  // 80: bramah.v1.TxnOperation.increment:type_name -> bramah.v1.Increment
+	29,  // 81: bramah.v1.TxnOperation.reset_counter:type_name -> bramah.v1.ResetCounter
+	49,  // 82: bramah.v1.TxnOperation.set_acl:type_name -> bramah.v1.SetAcl
+	82,  // 83: bramah.v1.Outcome.failure:type_name -> bramah.v1.Failure
+	75,  // 84: bramah.v1.Outcome.written:type_name -> bramah.v1.Written
+	76,  // 85: bramah.v1.Outcome.deleted:type_name -> bramah.v1.Deleted
+	77,  // 86: bramah.v1.Outcome.counter:type_name -> bramah.v1.CounterValue
+	78,  // 87: bramah.v1.Outcome.contents:type_name -> bramah.v1.FileContents
+	79,  // 88: bramah.v1.Outcome.stat:type_name -> bramah.v1.Stat
+	80,  // 89: bramah.v1.Outcome.directory:type_name -> bramah.v1.DirectoryPage
+	62,  // 90: bramah.v1.Outcome.done:type_name -> bramah.v1.Done
+	64,  // 91: bramah.v1.Outcome.node_opened:type_name -> bramah.v1.NodeOpened
+	65,  // 92: bramah.v1.Outcome.lock:type_name -> bramah.v1.LockState
+	66,  // 93: bramah.v1.Outcome.txn:type_name -> bramah.v1.TxnDone
+	67,  // 94: bramah.v1.Outcome.acl_set:type_name -> bramah.v1.AclSet
+	42,  // 95: bramah.v1.Outcome.sequencer:type_name -> bramah.v1.Sequencer
+	68,  // 96: bramah.v1.Outcome.locks:type_name -> bramah.v1.LockPage
+	72,  // 97: bramah.v1.Outcome.sessions:type_name -> bramah.v1.SessionPage
+	74,  // 98: bramah.v1.Outcome.quota:type_name -> bramah.v1.QuotaState
+	63,  // 99: bramah.v1.Outcome.permit:type_name -> bramah.v1.FreePermit
+	13,  // 100: bramah.v1.LockState.state:type_name -> bramah.v1.HandleState
+	61,  // 101: bramah.v1.TxnDone.outcomes:type_name -> bramah.v1.Outcome
+	70,  // 102: bramah.v1.LockPage.locks:type_name -> bramah.v1.LockInfo
+	69,  // 103: bramah.v1.LockPage.withheld:type_name -> bramah.v1.WithheldLocks
+	14,  // 104: bramah.v1.WithheldLocks.embargo:type_name -> bramah.v1.Embargo
+	71,  // 105: bramah.v1.LockInfo.holders:type_name -> bramah.v1.LockParty
+	71,  // 106: bramah.v1.LockInfo.waiters:type_name -> bramah.v1.LockParty
+	73,  // 107: bramah.v1.SessionPage.sessions:type_name -> bramah.v1.SessionInfo
+	79,  // 108: bramah.v1.FileContents.stat:type_name -> bramah.v1.Stat
+	0,   // 109: bramah.v1.Stat.kind:type_name -> bramah.v1.Kind
+	35,  // 110: bramah.v1.Stat.acl:type_name -> bramah.v1.AclNames
+	81,  // 111: bramah.v1.DirectoryPage.entries:type_name -> bramah.v1.DirectoryEntry
+	79,  // 112: bramah.v1.DirectoryEntry.stat:type_name -> bramah.v1.Stat
+	5,   // 113: bramah.v1.Failure.code:type_name -> bramah.v1.Failure.Code
+	6,   // 114: bramah.v1.Failure.reason:type_name -> bramah.v1.Failure.Reason
+	19,  // 115: bramah.v1.StatusReply.leader:type_name -> bramah.v1.Leader
+	20,  // 116: bramah.v1.StatusReply.members:type_name -> bramah.v1.Member
+	88,  // 117: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
+	89,  // 118: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
+	90,  // 119: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
+	91,  // 120: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
+	86,  // 121: bramah.v1.StatusReply.keyspace:type_name -> bramah.v1.KeyspaceStatus
+	85,  // 122: bramah.v1.StatusReply.links:type_name -> bramah.v1.PeerLink
+	87,  // 123: bramah.v1.StatusReply.etcd_move:type_name -> bramah.v1.EtcdMove
+	93,  // 124: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
+	94,  // 125: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
+	94,  // 126: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
+	94,  // 127: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
+	95,  // 128: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
+	93,  // 129: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
+	94,  // 130: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
+	93,  // 131: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
+	82,  // 132: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
+	20,  // 133: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
+	7,   // 134: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
+	22,  // 135: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
+	83,  // 136: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
+	92,  // 137: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
+	17,  // 138: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
+	23,  // 139: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
+	84,  // 140: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
+	96,  // 141: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
+	138, // [138:142] is the sub-list for method output_type
+	134, // [134:138] is the sub-list for method input_type
+	134, // [134:134] is the sub-list for extension type_name
+	134, // [134:134] is the sub-list for extension extendee
+	0,   // [0:134] is the sub-list for field type_name
 }
 
 func init() { file_bramah_v1_bramah_proto_init() }
@@ -8788,17 +8939,18 @@ func file_bramah_v1_bramah_proto_init() {
 		(*ReadOnHandle_Counter)(nil),
 		(*ReadOnHandle_Directory)(nil),
 		(*ReadOnHandle_Sequencer)(nil),
+		(*ReadOnHandle_Permit)(nil),
 	}
-	file_bramah_v1_bramah_proto_msgTypes[41].OneofWrappers = []any{}
 	file_bramah_v1_bramah_proto_msgTypes[42].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[47].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[43].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[48].OneofWrappers = []any{
 		(*Guard_Exists)(nil),
 		(*Guard_Absent)(nil),
 		(*Guard_Generation)(nil),
 		(*Guard_Held)(nil),
 		(*Guard_Counter)(nil),
 	}
-	file_bramah_v1_bramah_proto_msgTypes[50].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[51].OneofWrappers = []any{
 		(*TxnOperation_SetContents)(nil),
 		(*TxnOperation_CreateDirectory)(nil),
 		(*TxnOperation_Delete)(nil),
@@ -8807,7 +8959,7 @@ func file_bramah_v1_bramah_proto_init() {
 		(*TxnOperation_ResetCounter)(nil),
 		(*TxnOperation_SetAcl)(nil),
 	}
-	file_bramah_v1_bramah_proto_msgTypes[53].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[54].OneofWrappers = []any{
 		(*Outcome_Failure)(nil),
 		(*Outcome_Written)(nil),
 		(*Outcome_Deleted)(nil),
@@ -8824,13 +8976,15 @@ func file_bramah_v1_bramah_proto_init() {
 		(*Outcome_Locks)(nil),
 		(*Outcome_Sessions)(nil),
 		(*Outcome_Quota)(nil),
+		(*Outcome_Permit)(nil),
 	}
-	file_bramah_v1_bramah_proto_msgTypes[65].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[73].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[56].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[67].OneofWrappers = []any{}
 	file_bramah_v1_bramah_proto_msgTypes[75].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[76].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[80].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[83].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[77].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[78].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[82].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[85].OneofWrappers = []any{
 		(*ChangeMembersRequest_Add)(nil),
 		(*ChangeMembersRequest_Promote)(nil),
 		(*ChangeMembersRequest_Demote)(nil),
@@ -8845,7 +8999,7 @@ func file_bramah_v1_bramah_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_bramah_v1_bramah_proto_rawDesc), len(file_bramah_v1_bramah_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   88,
+			NumMessages:   90,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -126,6 +126,8 @@ func (x *Operation) Expects(outcome *Outcome) bool {
 		return x.GetSetAcl() != nil
 	case *Outcome_Locks:
 		return x.GetListLocks() != nil
+	case *Outcome_Permit:
+		return x.GetReadOnHandle().GetPermit() != nil
 	case *Outcome_Sequencer:
 		return x.GetReadOnHandle().GetSequencer() != nil
 	}

@@ -248,13 +248,16 @@ func (h *Handle) revoke(reason error) {
 	}
 }
 
-// DependOn makes the loss of basis a loss of this handle too. Call it before basis asks for its lock.
+// DependOn makes the loss of basis a loss of this handle too.
 func (h *Handle) DependOn(basis *Handle) {
 	k := h.keeper
 	if basis.keeper == k {
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		h.basis, basis.dependents = basis, append(basis.dependents, h)
+		if basis.err != nil {
+			h.revoke(basis.err)
+		}
 		return
 	}
 	go func() { // A mount can spread the children of a directory over several cells.

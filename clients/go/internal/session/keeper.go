@@ -53,6 +53,7 @@ type Keeper struct {
 	epoch      atomic.Pointer[epoch]
 
 	mu      sync.Mutex
+	closing bool // No lock is trusted any more.
 	closed  bool
 	cell    string // Once it is known, the client stays with this cell.
 	session *session
@@ -136,6 +137,17 @@ func (k *Keeper) awaitFirstSession(ctx context.Context) error {
 			return cmp.Or(refusal, err)
 		}
 		k.config.Logger.WarnContext(ctx, "bramah: still waiting for the cell", "reason", describe(err))
+	}
+}
+
+// BeginClose ends the trust in all locks and the waits for them. The session keeps its locks, and calls still work.
+func (k *Keeper) BeginClose() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.closing = true
+	for _, h := range k.session.handles {
+		h.distrust(ErrClosed)
+		broadcast(&h.changed)
 	}
 }
 

@@ -79,11 +79,13 @@ func (h *Handle) withheld() string {
 	return fmt.Sprintf("the lock is withheld after a %s, for at most %v more", cause, left.Truncate(time.Second)+time.Second)
 }
 
-// await is like [Keeper.await], and also fails when the handle is lost.
+// await is like [Keeper.await], and also fails when the handle is lost or the client closes.
 func (h *Handle) await(ctx context.Context, condition func() bool) error {
 	var lost error
 	err := h.keeper.await(ctx, func() <-chan struct{} { return h.changed }, func() bool {
-		lost = h.err
+		if lost = h.err; lost == nil && h.keeper.closing {
+			lost = ErrClosed
+		}
 		return lost != nil || condition()
 	})
 	if lost != nil {

@@ -4,6 +4,7 @@ from . import aio
 from ._blocking import (
     Client,
     Counter,
+    Delivery,
     Election,
     EphemeralFile,
     Follower,
@@ -15,6 +16,7 @@ from ._blocking import (
     Semaphore,
     Stream,
     Watch,
+    WorkQueue,
     connect,
 )
 from ._instance import Health, Instance
@@ -88,6 +90,7 @@ __all__ = [
     "CounterValue",
     "DeadlineExceeded",
     "Deleted",
+    "Delivery",
     "DirectoryEntry",
     "Elected",
     "Election",
@@ -152,6 +155,7 @@ __all__ = [
     "UnknownHandle",
     "ValueMismatch",
     "Watch",
+    "WorkQueue",
     "Written",
     "WrongKind",
     "aio",

@@ -13,7 +13,7 @@ from ._core.callers import feeds_with_statement
 from ._core.runtime import block_on
 from ._instance import Instance
 from ._sequencer import Elected, Sequencer
-from ._values import EphemeralState, Event, File, Gap, LockStatus, SessionEvent, SessionState
+from ._values import EphemeralState, Event, File, Gap, Item, LockStatus, SessionEvent, SessionState
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -182,6 +182,22 @@ class Queue(_Wrapper):
     take = _waits(aio.Queue.take)
 
 
+class Delivery(Lock):
+    item = _Property[Item]()
+    attempt = _Property[int]()
+    ack = _waits(aio.Delivery.ack)
+    give_back = _waits(aio.Delivery.give_back)
+
+
+class WorkQueue(_Wrapper):
+    put = _waits(aio.WorkQueue.put)
+    take = _opens(aio.WorkQueue.take, Delivery)
+
+
+def _lock_if_due(starting: Coroutine[Any, Any, aio.Lock | None]) -> Lock | None:
+    return Lock(inner) if (inner := block_on(starting)) else None
+
+
 class EphemeralFile(_Scope):
     state = _Property[EphemeralState]()
     set = _waits(aio.EphemeralFile.set)
@@ -229,10 +245,12 @@ class Client(_Scope):
     txn = _waits(aio.Client.txn)
     counter = _adapt(aio.Client.counter, Counter)
     lock = _opens(aio.Client.lock, Lock)
+    once_per = _adapt(aio.Client.once_per, _lock_if_due, Lock | None)
     check_sequencer = _waits(aio.Client.check_sequencer)
     election = _adapt(aio.Client.election, Election)
     semaphore = _adapt(aio.Client.semaphore, Semaphore)
     queue = _adapt(aio.Client.queue, Queue)
+    work_queue = _adapt(aio.Client.work_queue, WorkQueue)
     watch = _opens(aio.Client.watch, Watch)
     watch_file = _opens(aio.Client.watch_file, Follower[File | None])
     ephemeral = _opens(aio.Client.ephemeral, EphemeralFile)

@@ -26,6 +26,13 @@ pub struct LockArgs {
     /// Let up to this many clients hold the lock at once (a semaphore)
     #[arg(long)]
     pub count: Option<usize>,
+    /// Delete a newly created node when nobody holds or waits for its lock, and its new directories once they are empty
+    #[arg(long, conflicts_with = "count")]
+    pub ephemeral: bool,
+    /// Run the command only if it has not started anywhere in the present period, such as 1h, and is not running; otherwise
+    /// exit with 0. Periods are counted from 1970 in UTC
+    #[arg(long, value_name = "PERIOD", value_parser = parse_period, conflicts_with_all = ["shared", "count", "ephemeral", "wait"])]
+    pub once_per: Option<Duration>,
     /// How long to wait for the lock; 0s: do not wait [default: no limit]
     #[arg(long, value_parser = input::duration)]
     pub wait: Option<Duration>,
@@ -41,6 +48,14 @@ pub struct LockArgs {
 fn parse_lock_delay(text: &str) -> Result<Duration, String> {
     let delay = input::duration(text)?;
     if delay <= Duration::from_secs(60) { Ok(delay) } else { Err("it must be at most 60s".into()) }
+}
+
+fn parse_period(text: &str) -> Result<Duration, String> {
+    // Elsewhere `1M` is a minute, but here people mean a month.
+    let period = input::duration(text).ok().filter(|_| !text.trim_end().ends_with('M'));
+    let period = period
+        .ok_or("write a fixed length of up to a year, such as 5m, 1h or 7d; a monthly job can use 1d")?;
+    if period.as_millis() > 0 { Ok(period) } else { Err("it must be at least 1ms".into()) }
 }
 
 /// `bramah lock …`.

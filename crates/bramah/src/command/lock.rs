@@ -1,5 +1,6 @@
 //! `bramah lock`: runs a command while it holds a lock, or shows locks.
 
+use std::io::{IsTerminal, stderr};
 use std::time::Duration;
 
 use bramah_client::{Client, Error, LockPage, LockParty, Sequencer};
@@ -52,18 +53,31 @@ async fn run_under_lock(
     if args.shared {
         request = request.shared();
     }
+    if args.ephemeral {
+        request = request.ephemeral();
+    }
     let request = match args.wait {
         None => request,
         Some(Duration::ZERO) => request.at_once(),
         Some(wait) => request.within(wait),
     };
     let acquire = async {
-        let lock = explaining_wait(client, name, request.into_future()).await?;
+        let lock = match args.once_per {
+            Some(period) => request.once_per(period).await?,
+            None => Some(explaining_wait(client, name, request.into_future()).await?),
+        };
+        let Some(lock) = lock else { return Ok(None) };
         let ends_in_time = args.run.grace <= MAX_LOCK_DELAY;
         let held = wait_for_former_holders(client, name, lock.sequencer(), args.wait, ends_in_time).await?;
-        Ok::<_, Failure>((lock, held))
+        Ok::<_, Failure>(Some((lock, held)))
     };
-    let (lock, _held) = signals.unless_asked_to_end(acquire).await.ok_or_else(asked_to_end)??;
+    let Some((lock, _held)) = signals.unless_asked_to_end(acquire).await.ok_or_else(asked_to_end)?? else {
+        // cron would send this as a mail.
+        if stderr().is_terminal() {
+            eprintln!("not run: {name} has already started in this period, or is still running");
+        }
+        return Ok(());
+    };
     let client = &client.session_for(&lock.sequencer().path).await?;
     let lost = lost_or_in_jeopardy(client, || lock.status(), lock.lost());
     let ended = run_holding(client, args, name, lock.sequencer(), lost, signals).await;

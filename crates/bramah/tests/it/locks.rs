@@ -324,3 +324,13 @@ fn a_lock_is_released_although_the_cell_is_down_as_the_command_ends() {
     let held = cell.run(&["lock", "ls"]);
     assert!(held.status.success() && !stdout(&held).contains("/a"), "{}{}", stdout(&held), stderr(&held));
 }
+
+#[test]
+fn a_periodic_command_runs_once_even_if_it_fails_and_an_ephemeral_lock_leaves_nothing() {
+    let cell = ProcessCell::start(1);
+    let job = || cell.run(&["lock", "--once-per", "365d", "/jobs/report", "--", "sh", "-c", "exit 7"]);
+    assert_eq!([job(), job()].map(|it| (it.status.code(), it.stderr.len())), [(Some(7), 0), (Some(0), 0)]);
+    assert!(stderr(&cell.run(&["lock", "--once-per", "1M", "/jobs/bill", "--", "true"])).contains("monthly"));
+    assert_eq!(stdout(&cell.run(&["lock", "--ephemeral", "/orders/7/pay", "--", "echo", "paid"])), "paid\n");
+    assert_eq!(cell.run(&["stat", "/orders"]).status.code(), Some(1));
+}

@@ -28,6 +28,7 @@ use crate::session::runtime::Runtime;
 use crate::session::sessionless;
 use crate::session::settings::{Settings, check_deadline};
 use crate::session::task::{Opening, Session, TaskContext};
+use crate::session::user::User;
 use crate::session::view::SessionView;
 
 /// How long [`Client::close`] waits for the session's task. This is a little longer than the task needs at most.
@@ -258,7 +259,31 @@ impl Client {
     /// If an item is being taken from a [queue](Client::queue) or put back, this first waits for that to
     /// finish, so that the item is not lost. It waits for up to the client's deadline or one second,
     /// whichever is longer.
+    ///
+    /// All locks count as lost at once, but none passes on while another task may work under it (guarantee L-13). That is a
+    /// task which has acquired the lock, or asked for its sequencer, status or loss. The session ends when these tasks have
+    /// dropped their locks, and their calls work until then. If that takes longer than the client's deadline, this returns, and
+    /// the session ends later: after the work, or with its lease if the process exits.
     pub async fn close(self) {
+        let (sessions, caller) = (self.cells.close(), User::current());
+        let handles = sessions.iter().flat_map(|session| session.handles.distrust());
+        let in_use: Vec<_> = handles.filter(|it| it.now().user.is_some_and(|user| user != caller)).collect();
+        if in_use.is_empty() {
+            return self.end_sessions().await;
+        }
+        let (runtime, limit) = (self.runtime().clone(), self.deadline.max(CLOSE_TIMEOUT));
+        let ending = runtime.spawn(async move {
+            for lock_state in in_use {
+                let _ = lock_state.changes().wait_for(|state| state.user.is_none()).await;
+            }
+            self.end_sessions().await;
+        });
+        if runtime.run(async { timeout(limit, ending).await }).await.is_err() {
+            tracing::warn!("the client is closed, but its session stays while other tasks have their locks");
+        }
+    }
+
+    async fn end_sessions(self) {
         let closing = async {
             // Such work may still need a session in any cell.
             let finished =

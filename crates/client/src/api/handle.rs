@@ -48,13 +48,14 @@ pub struct OpenRequest {
     within: Option<Arc<LockState>>,
     /// Whether to share the lock, if the handle is to get it at once when it is free.
     acquires: Option<bool>,
+    permits: u32,
 }
 
 impl OpenRequest {
     fn new(client: Client, path: String, within: Option<Arc<LockState>>) -> Self {
         let creation = v1::Creation { kind: v1::Kind::File.into(), ..Default::default() };
         let (mode, lock_delay) = (v1::Mode::default(), Duration::ZERO);
-        Self { client, path, mode, create: None, creation, lock_delay, within, acquires: None }
+        Self { client, path, mode, create: None, creation, lock_delay, within, acquires: None, permits: 0 }
     }
 
     /// Lets the handle read the node.
@@ -126,8 +127,19 @@ impl OpenRequest {
     }
 
     /// Saves the call that acquires a free lock. Older cells ignore this.
-    pub(super) fn acquiring(mut self, shared: bool) -> Self {
+    pub(crate) fn acquiring(mut self, shared: bool) -> Self {
         self.acquires = Some(shared);
+        self
+    }
+
+    /// Limits how many share the lock, if the cell can.
+    pub(crate) fn permits(mut self, permits: u32) -> Self {
+        self.permits = permits;
+        self
+    }
+
+    pub(super) fn ephemeral_parents(mut self) -> Self {
+        self.creation.ephemeral_parents = true;
         self
     }
 
@@ -147,6 +159,8 @@ impl OpenRequest {
             within,
             try_acquire,
             shared,
+            permits: self.permits,
+            owner: String::new(),
         })
     }
 
@@ -264,7 +278,7 @@ impl Client {
 #[derive(Debug)]
 pub struct Handle {
     pub(super) client: Client,
-    pub(super) lock_state: Arc<LockState>,
+    pub(crate) lock_state: Arc<LockState>,
     created: bool,
     /// Whether its sequencers name their cell.
     names_cell: bool,

@@ -15,6 +15,9 @@ use crate::error::Error;
 use crate::session::lock_state::LostReason;
 use crate::session::watch_events::EventKind;
 
+/// How often a lock is opened as a file and then as another kind of node, because ephemeral directories come and go.
+const OPEN_ROUNDS: usize = 8;
+
 /// How long a caller waits for a lock.
 #[derive(Clone, Copy, Debug)]
 enum WaitLimit {
@@ -27,12 +30,12 @@ enum WaitLimit {
 #[derive(Clone, Debug)]
 #[must_use = "the lock is acquired when this is awaited"]
 pub struct LockRequest {
-    client: Client,
-    path: String,
-    mode: LockMode,
+    pub(crate) client: Client,
+    pub(crate) path: String,
+    pub(crate) mode: LockMode,
     wait_limit: WaitLimit,
     lock_delay: Duration,
-    ephemeral: bool,
+    pub(crate) ephemeral: bool,
     parents: bool,
     read: bool,
     contents: Bytes,
@@ -71,7 +74,7 @@ impl LockRequest {
     }
 
     /// Makes a newly created lock file ephemeral, so that the cell deletes it when no handle is open on it.
-    /// Default: the file is permanent.
+    /// The directories that are created for it go once they are empty. Default: the file is permanent.
     pub fn ephemeral(mut self) -> Self {
         self.ephemeral = true;
         self
@@ -119,14 +122,22 @@ impl LockRequest {
         };
         let create = |open: OpenRequest| {
             let open = open.create().contents(self.contents.clone());
-            let open = if self.ephemeral { open.ephemeral() } else { open };
+            let open = if self.ephemeral { open.ephemeral().ephemeral_parents() } else { open };
             if self.parents { open.parents() } else { open }
         };
-        match create(existing()).await {
-            // The node is a directory or a counter, which has a lock too.
-            Err(Error::WrongKind { .. }) => existing().await,
-            opened => opened,
+        let mut obstacle = String::new();
+        for _ in 0..OPEN_ROUNDS {
+            obstacle = match create(existing()).await {
+                Err(Error::WrongKind { message }) => message,
+                opened => return opened,
+            };
+            // A directory or a counter has a lock too. If there is none, the obstacle is above the node.
+            match existing().await {
+                Err(Error::NotFound { .. }) => {}
+                opened => return opened,
+            }
         }
+        Err(Error::WrongKind { message: format!("cannot create the lock {}: {obstacle}", self.path) })
     }
 }
 
@@ -176,7 +187,7 @@ impl Client {
 #[derive(Debug)]
 #[must_use = "dropping the lock releases it at once"]
 pub struct Lock {
-    handle: Handle,
+    pub(crate) handle: Handle,
     sequencer: Sequencer,
 }
 
@@ -184,6 +195,7 @@ impl Lock {
     /// The fencing token for this acquisition of the lock (guarantee L-4).
     #[must_use]
     pub fn sequencer(&self) -> &Sequencer {
+        self.handle.lock_state.note_user();
         &self.sequencer
     }
 

@@ -129,7 +129,7 @@ impl Handle {
     }
 
     /// Without `wait`, it fails with [`Error::LockHeld`] unless the lock is free.
-    pub(super) async fn take(
+    pub(crate) async fn take(
         &self,
         mode: LockMode,
         wait: bool,
@@ -144,6 +144,9 @@ impl Handle {
             // Before the state is read, so that every later change wakes the caller.
             changes.mark_unchanged();
             self.lock_state.check()?;
+            if self.lock_state.now().is_closing {
+                return Err(Error::closed(false));
+            }
             match self.lock_state.next_step(shared) {
                 NextStep::Held(_) => {
                     if let Some((generation, shared)) = self.lock_state.take_lock() {
@@ -215,6 +218,24 @@ impl Handle {
         }
     }
 
+    /// Asks for a free permit of the semaphore on whose directory the handle is open.
+    pub(crate) async fn free_permit(&self) -> Result<Option<u32>, Error> {
+        match self.read_call(ReadVerb::Permit(v1::FindPermit {})).await? {
+            Outcome::Permit(permit) => Ok(permit.number),
+            _ => Err(Error::unexpected("find a permit")),
+        }
+    }
+
+    /// Waits for something under a lock that the library holds for itself, and must give up when the client closes.
+    pub(crate) async fn unless_closing<T>(&self, wait: impl Future<Output = T>) -> Result<T, Error> {
+        let mut changes = self.lock_state.changes();
+        tokio::select! {
+            biased;
+            _ = changes.wait_for(|state| state.is_closing) => Err(Error::closed(false)),
+            done = wait => Ok(done),
+        }
+    }
+
     fn held(&self, generation: u64, shared: bool) -> Sequencer {
         let (path, instance) = (self.lock_name(), self.instance());
         Sequencer { path, instance, generation, shared }
@@ -224,6 +245,7 @@ impl Handle {
     /// contact the cell.
     #[must_use]
     pub fn lock_status(&self) -> LockStatus {
+        self.lock_state.note_user();
         let state = self.lock_state.now();
         if let Some(reason) = state.lost {
             return LockStatus::Lost(reason);
@@ -255,6 +277,7 @@ impl Handle {
     /// Waits until the lock that this handle has acquired is lost, and returns the reason. It does not return when
     /// the application releases the lock.
     pub async fn lost(&self) -> LostReason {
+        self.lock_state.note_user();
         let mut changes = self.lock_state.changes();
         let lost = changes.wait_for(|state| state.lost.is_some()).await;
         lost.ok().and_then(|state| state.lost.clone()).unwrap_or(LostReason::SessionExpired)

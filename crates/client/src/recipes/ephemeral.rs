@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::api::client::Client;
 use crate::api::handle::Handle;
 use crate::error::Error;
+use crate::session::user::User;
 
 /// A simple lock, held by keeping an ephemeral file open. It is created by [`Client::ephemeral_lock`].
 /// Dropping it closes the file, and the cell deletes the file.
@@ -31,7 +32,11 @@ impl Client {
     ) -> Result<Option<EphemeralLock>, Error> {
         match self.open(path).write().create_new().ephemeral().contents(contents).await {
             Err(Error::AlreadyExists { .. }) => Ok(None),
-            handle => Ok(Some(EphemeralLock { handle: handle? })),
+            handle => {
+                let handle = handle?;
+                handle.lock_state.set_user(Some(User::current()));
+                Ok(Some(EphemeralLock { handle }))
+            }
         }
     }
 

@@ -90,7 +90,7 @@ impl Queue {
             if let Some(item) = self.take_first(&lock).await? {
                 return Ok(item);
             }
-            watch.next().await?;
+            lock.handle().unless_closing(watch.next()).await??;
         }
     }
 
@@ -126,10 +126,7 @@ impl Queue {
     async fn take_first(&self, lock: &Arc<Lock>) -> Result<Option<Item>, Error> {
         let Some(name) = self.first().await? else { return Ok(None) };
         let path = format!("{}/{name}", self.items());
-        let number = name.parse().map_err(|_| {
-            let message = format!("{path} is not a queue item: delete it");
-            Error::InvalidArgument { message }
-        })?;
+        let number = number_of(&path)?;
         let contents = self.client.get(&*path).await?.contents;
         let taking = Taking::new(&self.client, lock, &path, &contents);
         match taking.finish().await? {
@@ -140,4 +137,10 @@ impl Queue {
             }
         }
     }
+}
+
+/// The number of the item in this file.
+pub(super) fn number_of(path: &str) -> Result<u64, Error> {
+    let number = path.rsplit('/').next().and_then(|name| name.parse().ok());
+    number.ok_or_else(|| Error::InvalidArgument { message: format!("{path} is not a queue item: delete it") })
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
 use rand::RngExt;
+use tokio::time::sleep;
 
-use crate::api::client::Client;
-use crate::api::handle::Handle;
+use crate::api::client::{Client, OUTAGE_PAUSE};
+use crate::api::handle::{Handle, OpenRequest};
 use crate::api::locking::LockMode;
 use crate::api::locking::LockStatus;
 use crate::api::sequencer::Sequencer;
@@ -15,8 +16,10 @@ use crate::error::Error;
 use crate::node::Kind;
 use crate::session::lock_state::LostReason;
 
-/// The most permits of a semaphore. A client that waits has a handle on each of them.
-const MOST: usize = 64;
+/// The most permits of a semaphore.
+const MOST: usize = 10_000;
+/// In a cell that cannot count permits, a client waits for so many of them at once.
+const MOST_QUEUES: usize = 64;
 /// The ephemeral file beside the permits that contains their number.
 const PERMITS_FILE: &str = "permits";
 
@@ -25,8 +28,7 @@ const PERMITS_FILE: &str = "permits";
 /// * The cell never grants more than the configured number of permits. Each permit has a sequencer.
 /// * If the holder of a permit fails, the permit is free again when its session has expired and
 ///   [`Semaphore::lock_delay`] is over.
-/// * A client waits in the queue of every permit. The next free permit therefore goes to the client that has
-///   waited longest for it, and no other client is woken.
+/// * Clients get permits in the order in which they asked. A waiter has one handle, and one place in a queue.
 /// * All users hold the directory's lock in shared mode. A client that acquires this lock exclusively, as
 ///   [`Client::lock`] does, waits for all users of the semaphore, and blocks them while it holds the lock. A
 ///   client that may write the permit files but not the directory can still use the semaphore.
@@ -58,7 +60,7 @@ struct SharedHandles {
 }
 
 impl Client {
-    /// A semaphore with 1 to 64 permits, in the directory at `path`. All concurrent users must pass the same
+    /// A semaphore with 1 to 10,000 permits, in the directory at `path`. All concurrent users must pass the same
     /// number.
     ///
     /// # Errors
@@ -82,7 +84,7 @@ impl Semaphore {
         self
     }
 
-    /// Waits for a permit, without a timeout. If you drop the future, the client leaves all queues, and
+    /// Waits for a permit, without a timeout. If you drop the future, the client leaves the queue, and
     /// releases a permit that it was granted meanwhile.
     ///
     /// # Errors
@@ -90,22 +92,7 @@ impl Semaphore {
     /// is not a directory; [`Error::InvalidArgument`] if others use the semaphore with another number of
     /// permits.
     pub async fn acquire(&self) -> Result<Permit, Error> {
-        self.client.despite_outages(|| self.wait()).await
-    }
-
-    async fn wait(&self) -> Result<Permit, Error> {
-        let (shared, mut handles) = self.open().await?;
-        if let Some(directory) = &shared.directory {
-            directory.acquire(LockMode::Shared).await?;
-        }
-        if let Some((sequencer, handle)) = try_all(&mut handles).await? {
-            return Ok(Permit { handle, sequencer, shared });
-        }
-        let waits = handles.iter().map(|handle| Box::pin(handle.acquire(LockMode::Exclusive)));
-        let (first, index, others) = select_all(waits).await;
-        // This leaves the other queues, and releases permits that came at the same time.
-        drop(others);
-        Ok(Permit { sequencer: first?, handle: handles.swap_remove(index), shared })
+        self.client.despite_outages(|| self.take(true)).await
     }
 
     /// Acquires a permit if one is free.
@@ -113,42 +100,88 @@ impl Semaphore {
     /// # Errors
     /// The errors of [`Semaphore::acquire`].
     pub async fn try_acquire(&self) -> Result<Option<Permit>, Error> {
-        let (shared, mut handles) = self.open().await?;
-        if let Some(directory) = &shared.directory
-            && directory.try_acquire(LockMode::Shared).await?.is_none()
-        {
-            return Ok(None);
+        match self.take(false).await {
+            Err(Error::LockHeld { .. }) => Ok(None),
+            permit => permit.map(Some),
         }
-        let permit = try_all(&mut handles).await?;
-        Ok(permit.map(|(sequencer, handle)| Permit { handle, sequencer, shared }))
     }
 
-    async fn open(&self) -> Result<(SharedHandles, Vec<Handle>), Error> {
+    /// Without `wait`, it fails with [`Error::LockHeld`] unless a permit is free.
+    async fn take(&self, wait: bool) -> Result<Permit, Error> {
+        let directory = if_permitted(self.enter(wait).await)?;
+        let number = self.client.open(format!("{}/{PERMITS_FILE}", self.path)).read().create().ephemeral();
+        let number = if_permitted(number.parents().contents(self.permits.to_string()).await)?;
+        let shared = SharedHandles { directory, number };
+        self.check(&shared).await?;
+        let (sequencer, handle) = match &shared.directory {
+            Some(directory) => self.take_free(directory, wait).await?,
+            None => self.take_any(wait).await?,
+        };
+        Ok(Permit { handle, sequencer, shared })
+    }
+
+    /// Acquires the lock of the directory, which only as many clients share as there are permits.
+    async fn enter(&self, wait: bool) -> Result<Handle, Error> {
         // With several permits, those of the others must stay usable when a holder fails. So the shared lock has no
         // delay.
         let lock_delay = if self.permits == 1 { self.lock_delay } else { Duration::ZERO };
-        let directory = self.client.open(&*self.path).write().create().kind(Kind::Directory).parents();
-        let directory = directory.lock_delay(lock_delay).into_future();
-        let number = self.client.open(format!("{}/{PERMITS_FILE}", self.path)).read().create().ephemeral();
-        let number = number.parents().contents(self.permits.to_string()).into_future();
-        // Begins with a random permit, so that clients do not all try the same one first.
-        let first = rand::rng().random_range(0..self.permits);
-        let permits = (0..self.permits).map(|index| {
-            let path = format!("{}/{}", self.path, (first + index) % self.permits);
-            let open = self.client.open(path).write().create().parents();
-            open.lock_delay(self.lock_delay).into_future()
-        });
-        let (directory, number, permits) = tokio::join!(directory, number, join_all(permits));
-        let directory = directory.map_err(|error| match error {
+        let open = self.client.open(&*self.path).write().create().kind(Kind::Directory).parents();
+        let open = open.lock_delay(lock_delay).permits(self.permits as u32).acquiring(true);
+        let directory = open.await.map_err(|error| match error {
             Error::WrongKind { message } => Error::WrongKind {
                 message: format!("{message}; a semaphore keeps its permits in a directory: use another name"),
             },
             other => other,
-        });
-        let shared = SharedHandles { directory: if_permitted(directory)?, number: if_permitted(number)? };
-        let permits = permits.into_iter().collect::<Result<_, _>>()?;
-        self.check(&shared).await?;
-        Ok((shared, permits))
+        })?;
+        directory.take(LockMode::Shared, wait, wait).await?;
+        Ok(directory)
+    }
+
+    fn open_permit(&self, number: usize) -> OpenRequest {
+        let open = self.client.open(format!("{}/{number}", self.path));
+        open.write().create().parents().lock_delay(self.lock_delay)
+    }
+
+    /// Takes a permit that the cell names. Another round means that somebody else has got that one.
+    async fn take_free(&self, directory: &Handle, wait: bool) -> Result<(Sequencer, Handle), Error> {
+        loop {
+            match directory.free_permit().await {
+                Ok(Some(number)) => {
+                    let handle = self.open_permit(number as usize).acquiring(false).await?;
+                    if let Some(sequencer) = handle.try_acquire(LockMode::Exclusive).await? {
+                        return Ok((sequencer, handle));
+                    }
+                }
+                // The remaining permit is in its lock-delay, whose end has no event.
+                Ok(None) if wait => {
+                    directory
+                        .unless_closing(self.client.runtime().run(async { sleep(OUTAGE_PAUSE).await }))
+                        .await?;
+                }
+                Ok(None) => return Err(directory.not_in_time()),
+                Err(Error::InvalidArgument { .. }) => return self.take_any(wait).await,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Takes a permit without the help of the cell, by joining the queue of each.
+    async fn take_any(&self, wait: bool) -> Result<(Sequencer, Handle), Error> {
+        // Begins with a random permit, so that clients do not all try the same one first.
+        let first = rand::rng().random_range(0..self.permits);
+        let numbers = (first..self.permits).chain(0..first).take(MOST_QUEUES);
+        let opened = join_all(numbers.map(|number| self.open_permit(number).into_future())).await;
+        let mut handles = opened.into_iter().collect::<Result<_, _>>()?;
+        match try_all(&mut handles).await? {
+            Some(permit) => return Ok(permit),
+            None if !wait => return Err(handles[0].not_in_time()),
+            None => {}
+        }
+        let waits = handles.iter().map(|handle| Box::pin(handle.acquire(LockMode::Exclusive)));
+        let (first, index, others) = select_all(waits).await;
+        // This leaves the other queues, and releases permits that came at the same time.
+        drop(others);
+        Ok((first?, handles.swap_remove(index)))
     }
 
     async fn check(&self, shared: &SharedHandles) -> Result<(), Error> {
@@ -187,6 +220,7 @@ impl Permit {
     /// The fencing token that proves to other services that the client holds the permit.
     #[must_use]
     pub fn sequencer(&self) -> &Sequencer {
+        self.handle.lock_state.note_user();
         &self.sequencer
     }
 

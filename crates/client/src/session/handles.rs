@@ -22,6 +22,7 @@ struct Table {
     end: Option<Ended>,
     /// How often the loss of a lock may have gone unnoticed, because its handle was not in the table yet.
     misses: u64,
+    is_closing: bool,
 }
 
 impl Handles {
@@ -51,6 +52,13 @@ impl Handles {
             .for_each(|(_, lock_state)| lock_state.end(end.clone(), LostReason::SessionExpired));
     }
 
+    /// To be called when the client begins to close. Returns the open handles.
+    pub(crate) fn distrust(&self) -> Vec<Arc<LockState>> {
+        let mut table = self.0.lock();
+        table.is_closing = true;
+        table.open.values().inspect(|lock_state| lock_state.distrust()).cloned().collect()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.lock().open.is_empty()
     }
@@ -67,6 +75,9 @@ impl Handles {
     /// Adds a handle, and returns [`Handles::misses`]. Its session may already be over.
     pub(crate) fn open(&self, lock_state: &Arc<LockState>) -> u64 {
         let mut table = self.0.lock();
+        if table.is_closing {
+            lock_state.distrust();
+        }
         if table.session == lock_state.session {
             // A cell that was rolled back gives a number out again, and the earlier handle would never hear of its loss.
             if let Some(earlier) = table.open.insert(lock_state.handle, lock_state.clone()) {
@@ -83,6 +94,7 @@ impl Handles {
 
     /// Removes a handle that is being closed. Returns `false` if it was closed before, or if its session is over.
     pub(crate) fn close(&self, lock_state: &LockState) -> bool {
+        lock_state.set_user(None);
         let mut table = self.0.lock();
         let is_open =
             table.open.get(&lock_state.handle).is_some_and(|open| std::ptr::eq(&**open, lock_state));

@@ -58,6 +58,7 @@ use bramah_wire::v1::operation::Operation as Op;
 use bramah_wire::v1::outcome::Outcome;
 use tokio::sync::watch;
 
+use super::user::User;
 use crate::embargo::Told;
 use crate::error::Error;
 
@@ -120,6 +121,10 @@ pub(crate) struct State {
     requests: u64,
     /// The application holds the lock, and releases it itself.
     taken: bool,
+    /// Who may be working under the lock.
+    pub(crate) user: Option<User>,
+    /// The client is closing, so the application gets the lock no more.
+    pub(crate) is_closing: bool,
     /// The newest lock generation that this handle has released.
     released: u64,
     /// The cell has not confirmed `phase` on the current connection. An answer may be one that the cell had stored
@@ -165,6 +170,8 @@ impl LockState {
             waiters_shared: false,
             requests: 0,
             taken: false,
+            user: None,
+            is_closing: false,
             released: 0,
             unconfirmed: false,
             poisoned: false,
@@ -247,6 +254,25 @@ impl LockState {
 
     // Called by the public types.
 
+    /// Notes that the calling task knows of the lock, and so may work under it.
+    pub(crate) fn note_user(&self) {
+        self.change(|state| state.user = state.user.map(|user| user.and(User::current())));
+    }
+
+    pub(crate) fn set_user(&self, user: Option<User>) {
+        self.change(|state| state.user = user);
+    }
+
+    /// The client is closing. The lock counts as lost, but stays with the session.
+    pub(crate) fn distrust(&self) {
+        self.change(|state| {
+            state.is_closing = true;
+            if state.taken {
+                state.lost.get_or_insert(LostReason::SessionExpired);
+            }
+        });
+    }
+
     /// The call that opened the handle has acquired its lock for the application.
     pub(crate) fn opened_holding(&self, generation: u64, shared: bool) {
         self.change(|state| {
@@ -309,11 +335,12 @@ impl LockState {
     pub(crate) fn take_lock(&self) -> Option<(u64, bool)> {
         self.change(|state| {
             let LockPhase::Holding { generation } = state.phase else { return None };
-            if state.shared != state.waiters_shared {
+            if state.shared != state.waiters_shared || state.is_closing {
                 return None;
             }
             state.waiters -= 1;
             (state.taken, state.lost) = (true, None);
+            state.user = Some(state.user.map_or(User::current(), |user| user.and(User::current())));
             Some((generation, state.shared))
         })
     }
@@ -550,8 +577,11 @@ impl LockState {
 
 impl State {
     /// The part of the state whose changes wake the watchers.
-    fn observable(&self) -> (LockPhase, bool, bool, bool) {
-        (self.phase, self.poisoned, self.ended.is_some(), self.lost.is_some())
+    fn observable(&self) -> (LockPhase, [bool; 5]) {
+        (
+            self.phase,
+            [self.poisoned, self.is_closing, self.ended.is_some(), self.lost.is_some(), self.user.is_some()],
+        )
     }
 
     fn is_wanted(&self) -> bool {
@@ -577,12 +607,12 @@ impl State {
     fn leave(&mut self, generation: u64) {
         self.released = self.released.max(generation);
         self.phase = LockPhase::Leaving;
-        self.taken = false;
+        (self.taken, self.user) = (false, None);
     }
 
     fn become_idle(&mut self) {
         self.phase = LockPhase::Idle;
-        self.taken = false;
+        (self.taken, self.user) = (false, None);
     }
 
     fn lose(&mut self, reason: LostReason) {

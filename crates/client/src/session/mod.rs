@@ -24,6 +24,7 @@ pub(crate) mod inbox;
 
 pub(crate) mod lease;
 pub(crate) mod link;
+pub(crate) mod user;
 pub(crate) mod lock_state;
 
 pub(crate) mod calls;

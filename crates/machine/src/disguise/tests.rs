@@ -122,10 +122,11 @@ fn version_7_stores_what_version_6_disguises() {
         let session = cell.open_session();
         let Command::OpenNode(open) = open_node("/d", None) else { panic!("it opens") };
         let (open, acquire) = if version == 6 { (open.acquiring(true), None) } else { (open, Some(true)) };
+        let options = Vec::from_iter(acquire.map(|shared| crate::command::OpenOption::Acquire { shared }));
         let opening = Request { identity: numbered(session, 1, 0), command: Command::OpenNode(open) };
         let write = Request { identity: key("k"), command: set("/d/f", "") };
         let calls = [
-            (opening, crate::Conditions { acquire, ..crate::Conditions::NONE }),
+            (opening, crate::Conditions { opening: options, ..crate::Conditions::NONE }),
             (write, crate::Conditions { mounted: Some(path("/d")), ..crate::Conditions::NONE }),
         ];
         let told = |cell: &mut Cell| {

@@ -1,6 +1,7 @@
 //! What cell version 7 and later ones add to a snapshot: a record with their number, and one for each.
 
 use std::io::{self, Read, Write};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -9,6 +10,7 @@ use super::SnapshotError;
 use super::records::{RecordReader, RecordWriter};
 use crate::embargo::Embargo;
 use crate::keyspace::link::{Link, Phase};
+use crate::lock::HandleKey;
 use crate::version::EMBARGO_VERSION;
 use crate::{Path, State, disguise};
 
@@ -21,6 +23,8 @@ pub(super) enum Addition {
     DiskLimit,
     /// The standby etcd had ended before the restart from which the move returns.
     StandbyEnded,
+    Permits(HandleKey, NonZeroU32),
+    Owner(HandleKey, Arc<str>),
 }
 
 fn of(state: &State) -> Vec<Addition> {
@@ -29,6 +33,8 @@ fn of(state: &State) -> Vec<Addition> {
         .chain(state.moved.iter().cloned().map(Addition::Moved))
         .chain(state.tree.quotas.is_limited_by_disk.then_some(Addition::DiskLimit))
         .chain(state.etcd_link().filter(|link| link.was_alone).map(|_| Addition::StandbyEnded))
+        .chain(state.handles.permits.iter().map(|((_, who), permits)| Addition::Permits(*who, *permits)))
+        .chain(state.handles.owners.iter().map(|(who, owner)| Addition::Owner(*who, Arc::clone(owner))))
         .collect()
 }
 
@@ -36,6 +42,11 @@ fn add(state: &mut State, addition: Addition) {
     match addition {
         Addition::Embargo(embargo) => state.embargoes.add([embargo]),
         Addition::Moved(top) => Arc::make_mut(&mut state.moved).push(top),
+        Addition::Permits(who, permits) => {
+            let handle = state.handles.table.get(&who);
+            state.handles.permits.extend(handle.map(|handle| ((handle.instance, who), permits)));
+        }
+        Addition::Owner(who, owner) => drop(state.handles.owners.insert(who, owner)),
         Addition::DiskLimit => state.tree.quotas.is_limited_by_disk = true,
         Addition::StandbyEnded => {
             let link = state.etcd_link().filter(|link| link.phase == Phase::Returning);

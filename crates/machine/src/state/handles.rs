@@ -5,6 +5,11 @@ use crate::acl::Right;
 use crate::handle::{HANDLE_LIMIT, Handle, MAX_HANDLES_PER_SESSION, NAME_LIMIT};
 use crate::{HandleId, Node, Refusal, SessionId};
 
+/// The owner with which a handle was opened; empty if it has none.
+pub fn owner_of(state: &State, session: SessionId, id: HandleId) -> &str {
+    state.handles.owners.get(&(session, id)).map_or("", |owner| owner)
+}
+
 impl State {
     /// A handle of a session, if it is open.
     pub fn handle(&self, session: SessionId, id: HandleId) -> Option<&Handle> {

@@ -74,7 +74,9 @@ impl State {
         events: &mut Vec<Event>,
     ) -> bool {
         let lock = self.locks.table.get(&handle.instance);
-        let free = lock.is_none_or(|lock| lock.waiters.is_empty() && lock.takes(shared));
+        let free = lock.is_none_or(|lock| {
+            lock.waiters.is_empty() && lock.takes(shared, self.handles.permits_of(handle.instance))
+        });
         if !free || self.inherits_delay(&handle.path) || self.withheld_until(&handle.path).is_some() {
             return false;
         }
@@ -193,7 +195,7 @@ impl State {
 
     /// Gives the lock to the first waiters, as many as can share it. If others still wait, it tells the new holders
     /// (guarantee L-7), because the earlier events were for other holders. A lock that is free then is forgotten.
-    fn grant_next(&mut self, instance: u64, events: &mut Vec<Event>) {
+    pub(super) fn grant_next(&mut self, instance: u64, events: &mut Vec<Event>) {
         let mut given = false;
         while let Some(lock) = self.locks.table.get(&instance) {
             let path = lock.path.clone();
@@ -203,7 +205,7 @@ impl State {
                 }
                 return;
             };
-            if !lock.takes(first.shared) {
+            if !lock.takes(first.shared, self.handles.permits_of(instance)) {
                 if given {
                     let shared = first.shared;
                     self.emit_wanted(instance, &path, shared, events);

@@ -15,6 +15,11 @@ impl State {
         let Some(handle) = self.handles.table.get(&who).map(Arc::clone) else { return };
         self.leave_lock(who, &handle, cause, events);
         self.handles.table.remove(&who);
+        self.handles.owners.remove(&who);
+        if self.handles.permits.remove(&(handle.instance, who)).is_some() {
+            // It may have been the last handle that limited the lock.
+            self.grant_next(handle.instance, events);
+        }
         self.sessions.count_handles(who.0, -1, -handle.name_bytes());
         let node = self.tree.nodes.get(&handle.path).filter(|node| node.instance == handle.instance);
         if node.is_none_or(|node| node.ephemeral.is_none()) {

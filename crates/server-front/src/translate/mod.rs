@@ -12,7 +12,7 @@ mod reads;
 use std::time::Duration;
 
 use bramah_cell::Cell;
-use bramah_machine::internal::{EMBARGO_VERSION, LAPSE_VERSION, writes_map};
+use bramah_machine::internal::{EMBARGO_VERSION, LAPSE_VERSION, OpenOption, writes_map};
 use bramah_machine::{Command, HISTORY_VERSION, Identity, Principal, State};
 use bramah_wire::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
 use bramah_wire::v1;
@@ -34,13 +34,13 @@ pub use reads::{Caller, read};
 pub fn work_for(cell: &Cell, operation: Option<v1::Operation>) -> Result<Work, v1::Failure> {
     let mut work = work(operation, cell.name())?;
     if let Work::Write(Command::OpenNode(open), extras) = &mut work
-        && let Some(shared) = extras.acquire
+        && !extras.opening.is_empty()
+        && let version @ ..EMBARGO_VERSION = cell.read(State::version)
     {
-        match cell.read(State::version) {
-            EMBARGO_VERSION.. => {}
-            LAPSE_VERSION => (*open, extras.acquire) = (open.clone().acquiring(shared), None),
-            // The client acquires the lock with a call of its own.
-            _ => extras.acquire = None,
+        // Clients do without the options. Before version 6, they acquire the lock with a call of their own.
+        let acquires = std::mem::take(&mut extras.opening).iter().find_map(OpenOption::acquires);
+        if let Some(shared) = acquires.filter(|_| version == LAPSE_VERSION) {
+            *open = open.clone().acquiring(shared);
         }
     }
     if let Work::Write(Command::DeclareCache(_), _) = work {

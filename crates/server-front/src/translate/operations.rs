@@ -1,7 +1,9 @@
 //! Translates the operations of callers: to a command or a read.
 
 use std::cell::OnceCell;
+use std::num::NonZeroU32;
 
+use bramah_machine::internal::OpenOption;
 use bramah_machine::{
     AclNames, Acquire, CancelAcquire, CellMap, CloseHandles, Command, Comparison, CreateDirectory, Creation,
     DeclareCache, Delete, DeleteTree, Extent, Guard, HandleId, Increment, MAP_PATH, MAX_HANDLES_PER_SESSION,
@@ -40,7 +42,7 @@ pub enum Work {
 /// The fields of the [`Conditions`](bramah_machine::Conditions) that follow from the operation.
 pub struct Extras {
     pub mounted: Option<Path>,
-    pub acquire: Option<bool>,
+    pub opening: Vec<OpenOption>,
 }
 
 /// The kinds of reads.
@@ -56,6 +58,8 @@ pub enum Read {
     OnHandle(HandleId, NodeRead),
     /// The sequencer of the lock that this handle holds.
     SequencerOf(HandleId),
+    /// A free permit of the semaphore on whose directory this handle is open.
+    FreePermit(HandleId),
     /// Whether the sequencer is valid.
     Check(Sequencer),
     Locks {
@@ -158,9 +162,9 @@ impl Names<'_> {
             Some(path) => Work::Read(Read::Mounted(path.clone(), Box::new(read))),
             None => Work::Read(read),
         };
-        let acquiring =
-            |command, acquire| Work::Write(command, Extras { mounted: self.mounted.get().cloned(), acquire });
-        let write = |command| acquiring(command, None);
+        let with_options =
+            |command, opening| Work::Write(command, Extras { mounted: self.mounted.get().cloned(), opening });
+        let write = |command| with_options(command, Vec::new());
         Ok(match operation {
             Operation::GetContents(o) if o.path == MAP_PATH => read(Read::Map(self.cell.to_owned())),
             Operation::GetContents(o) => read(self.node(&o.path, NodeRead::Contents)?),
@@ -191,8 +195,8 @@ impl Names<'_> {
             }
             Operation::Txn(o) => write(Command::Txn(self.txn(o)?)),
             Operation::OpenNode(o) => {
-                let acquire = (o.try_acquire && o.within == 0).then_some(o.shared);
-                acquiring(Command::OpenNode(self.open_node(o)?), acquire)
+                let options = open_options(&o);
+                with_options(Command::OpenNode(self.open_node(o)?), options)
             }
             Operation::SetSequencer(o) => {
                 let sequencer = o.sequencer.map(|sequencer| self.sequencer(Some(sequencer))).transpose()?;
@@ -323,6 +327,16 @@ impl Names<'_> {
     }
 }
 
+fn open_options(o: &v1::OpenNode) -> Vec<OpenOption> {
+    let options = [
+        (o.try_acquire && o.within == 0).then_some(OpenOption::Acquire { shared: o.shared }),
+        o.create.as_ref().filter(|create| create.ephemeral_parents).map(|_| OpenOption::EphemeralParents),
+        NonZeroU32::new(o.permits).map(OpenOption::Permits),
+        (!o.owner.is_empty()).then(|| OpenOption::Owner(o.owner.as_str().into())),
+    ];
+    options.into_iter().flatten().collect()
+}
+
 fn close_handles(o: v1::CloseHandles) -> Translated<CloseHandles> {
     if o.handles.len() as u64 > MAX_HANDLES_PER_SESSION {
         let why = format!("a session can close at most {MAX_HANDLES_PER_SESSION} handles at once");
@@ -368,6 +382,7 @@ fn read_on_handle(o: v1::ReadOnHandle) -> Translated<Read> {
         WireRead::Stat(o) => (o.path, NodeRead::Stat),
         WireRead::Counter(o) => (o.path, NodeRead::Counter),
         WireRead::Directory(mut o) => (std::mem::take(&mut o.path), listing(o)),
+        WireRead::Permit(v1::FindPermit {}) => return Ok(Read::FreePermit(handle)),
         WireRead::Sequencer(v1::GetSequencer {}) => return Ok(Read::SequencerOf(handle)),
     };
     no_path(&path, false)?;

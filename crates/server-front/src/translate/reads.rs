@@ -1,7 +1,7 @@
 //! Reads the state with the permissions of the caller, which decide what it sees (guarantee A-2).
 
 use bramah_machine::internal::{
-    Failure, Notice, check_mounted, check_owned, has_moved, may_know, notice_at, notices,
+    Failure, Notice, check_mounted, check_owned, free_permit, has_moved, may_know, notice_at, notices,
 };
 use bramah_machine::mirror::Scope;
 use bramah_machine::{
@@ -75,6 +75,10 @@ impl StateReader<'_> {
             Read::SequencerOf(handle) => {
                 let held = self.permissions.sequencer_through(self.caller.session()?, *handle);
                 held.map(|held| Reply::Sequencer(sequencer(held))).map_err(refuse)
+            }
+            Read::FreePermit(handle) => {
+                let found = free_permit(self.state, self.caller.session()?, *handle, rand::random());
+                found.map(|number| Reply::Permit(v1::FreePermit { number })).map_err(refuse)
             }
             Read::Check(sequencer) => {
                 let mut checked = self.permissions.check_sequencer(sequencer).map_err(refuse);

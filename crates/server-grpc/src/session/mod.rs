@@ -437,7 +437,7 @@ impl Client {
                     reads.push(PendingRead { call, deadline, read, _span: span });
                 }
                 Ok(Work::Write(command, extras)) => {
-                    (conditions.mounted, conditions.acquire) = (extras.mounted, extras.acquire);
+                    (conditions.mounted, conditions.opening) = (extras.mounted, extras.opening);
                     let identity =
                         bramah_machine::Identity::Session { session: self.session, number, confirmed };
                     let request = Request { identity, command };

@@ -43,6 +43,8 @@ struct CampaignOptions {
     keep_place: bool,
     /// If the leader's session expires, there is no leader for this many milliseconds. At most 60000.
     lock_delay_ms: u32,
+    /// Who campaigns within the session; at most 64 bytes.
+    owner: String,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -84,10 +86,9 @@ async fn campaign(mut call: Call, options: CampaignOptions, value: Bytes) -> Res
             format!("a leader's value can have at most {max_bytes} bytes"),
         ));
     }
-    let CampaignOptions { wait_ms, keep_place, lock_delay_ms } = options;
-    let sequencer =
-        acquire(&call, &AcquireOptions { wait_ms, keep_place, lock_delay_ms, ..AcquireOptions::default() })
-            .await?;
+    let CampaignOptions { wait_ms, keep_place, lock_delay_ms, owner } = options;
+    let options = AcquireOptions { wait_ms, keep_place, lock_delay_ms, owner, ..AcquireOptions::default() };
+    let sequencer = acquire(&call, &options).await?;
     let leadership = Leadership { term: sequencer.generation, sequencer: sequencer.to_string() };
     let contents = election::encode(leadership.term, &value);
     let set = v1::SetContents { path: call.path.clone(), contents, ..v1::SetContents::default() };
@@ -104,9 +105,13 @@ async fn campaign(mut call: Call, options: CampaignOptions, value: Bytes) -> Res
             if !matches!(leader(&call.cell().view(), &Principal::superuser(), &call.node()?), Ok(Some(_))) {
                 // The sequencer limits the release to the lock of this request, however late it is.
                 call.arrival = Arrival::now(call.cell(), call.headers());
-                release(call, ReleaseOptions { sequencer: Some(leadership.sequencer) }, ())
-                    .await
-                    .map_err(Problem::uncertain)?;
+                release(
+                    call,
+                    ReleaseOptions { sequencer: Some(leadership.sequencer), owner: options.owner },
+                    (),
+                )
+                .await
+                .map_err(Problem::uncertain)?;
             }
             Err(problem)
         }

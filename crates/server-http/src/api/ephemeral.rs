@@ -45,9 +45,8 @@ pub(super) async fn write(
                 }
             }
             None => {
-                handles
-                    .open(Some(v1::Creation { must: true, contents: contents.clone(), ..new_file(true) }), 0)
-                    .await?;
+                let create = Some(v1::Creation { must: true, contents: contents.clone(), ..new_file(true) });
+                handles.open(v1::OpenNode { create, ..v1::OpenNode::default() }).await?;
                 created = true;
             }
             Some((id, handle)) if handles.is_deleted(handle) => handles.close(&[*id]).await?,

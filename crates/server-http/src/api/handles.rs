@@ -12,7 +12,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bramah_machine::{Handle, HandleId, Path, Session, SessionStep, State};
+use bramah_machine::internal::owner_of;
+use bramah_machine::{Handle, HandleId, Path, Place, Refusal, Session, SessionStep, State};
 use bramah_server_front::calls::Deduplication;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
@@ -32,9 +33,18 @@ const REPLICAS: u64 = 64;
 
 /// What a handle is for. Only one for an ephemeral file has the right to read, which tells them apart.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
-    Lock,
+pub(super) enum Purpose<'a> {
+    /// Each owner within a session has a handle of its own. The name may be empty.
+    Lock {
+        owner: &'a str,
+    },
     EphemeralFile,
+}
+
+impl<'a> Purpose<'a> {
+    fn owner(self) -> &'a str {
+        if let Purpose::Lock { owner } = self { owner } else { "" }
+    }
 }
 
 /// The handles of the caller's session on one node.
@@ -42,7 +52,7 @@ pub(super) struct Handles<'a> {
     call: &'a Call,
     pub(super) session: SessionKey,
     pub(super) path: Path,
-    purpose: Purpose,
+    purpose: Purpose<'a>,
     deadline: Instant,
     /// The state and the lease at the last look.
     pub(super) state: State,
@@ -57,7 +67,7 @@ pub(super) struct Handles<'a> {
 
 impl<'a> Handles<'a> {
     /// The request may take `wait` longer than its timeout.
-    pub(super) async fn of(call: &'a Call, path: Path, purpose: Purpose, wait: Duration) -> Result<Self> {
+    pub(super) async fn of(call: &'a Call, path: Path, purpose: Purpose<'a>, wait: Duration) -> Result<Self> {
         let session = call.session().await?;
         if session.is_numbered() {
             return Err(Problem::invalid(
@@ -65,7 +75,12 @@ impl<'a> Handles<'a> {
             ));
         }
         let (deadline, state) = (call.deadline() + wait, call.cell().view());
-        let digest = Sha256::new().chain_update([purpose as u8]).chain_update(path.as_str()).finalize();
+        let kind = [u8::from(purpose == Purpose::EphemeralFile)];
+        let digest = Sha256::new()
+            .chain_update(purpose.owner())
+            .chain_update(kind)
+            .chain_update(path.as_str())
+            .finalize();
         let subject = u64::from_le_bytes(*digest.first_chunk().expect("it has 32 bytes"));
         let last = SessionStep::new(subject, call.arrival.highest);
         Ok(Self {
@@ -82,7 +97,7 @@ impl<'a> Handles<'a> {
         })
     }
 
-    /// Renews the lease and reads the newest state. Returns the handles, the oldest first. There is more than one only
+    /// Reads the newest state. Returns the handles, the oldest first. There is more than one only
     /// after concurrent requests, which then all use the oldest.
     pub(super) async fn look(&mut self) -> Result<Vec<(HandleId, Handle)>> {
         if Instant::now() > self.deadline {
@@ -91,17 +106,42 @@ impl<'a> Handles<'a> {
                 "the request did not finish in time; send it again",
             )));
         }
-        let lease_ms = self.call.renew(self.session).await.map_err(|problem| self.failed(problem))?;
-        (self.state, self.lease) = (self.call.cell().view(), Duration::from_millis(lease_ms.into()));
+        self.catch_up().await.map_err(|problem| self.failed(problem))?;
         if self.is_overtaken() && !self.call.arrival.is_long_ago() {
             // This replica was a little behind, or the two requests are concurrent.
             self.last.seen = self.highest(&self.state);
         }
-        let is_meant = |handle: &Handle| {
-            handle.path == self.path && handle.mode.read == (self.purpose == Purpose::EphemeralFile)
+        let is_meant = |id, handle: &Handle| {
+            handle.path == self.path
+                && handle.mode.read == (self.purpose == Purpose::EphemeralFile)
+                && self.is_own(id)
         };
-        let handles = self.state.handles_of(self.session.id).filter(|(_, handle)| is_meant(handle));
+        let handles = self.state.handles_of(self.session.id).filter(|(id, handle)| is_meant(*id, handle));
         Ok(handles.map(|(id, handle)| (id, handle.clone())).collect())
+    }
+
+    /// A request renews the lease when it arrives. Its client may die while it waits, so it goes on renewing only if that
+    /// keeps no other lock (guarantee S-10).
+    async fn catch_up(&mut self) -> Result<()> {
+        let session = self.session.id;
+        self.state = self.call.cell().view();
+        let is_other_lock = |(id, handle): (HandleId, &Handle)| {
+            matches!(handle.place, Place::Holding { .. }) && (handle.path != self.path || !self.is_own(id))
+        };
+        if self.lease.is_zero() || !self.state.handles_of(session).any(is_other_lock) {
+            self.lease = Duration::from_millis(self.call.renew(self.session).await?.into());
+        } else {
+            self.call.barrier().await?;
+        }
+        self.state = self.call.cell().view();
+        match self.state.session(session) {
+            Some(_) => Ok(()),
+            None => Err(Refusal::SessionExpired { session }.into()),
+        }
+    }
+
+    fn is_own(&self, handle: HandleId) -> bool {
+        owner_of(&self.state, self.session.id, handle) == self.purpose.owner()
     }
 
     /// Whether another request of the session, which may be a later one, has taken a step on the node.
@@ -122,16 +162,15 @@ impl<'a> Handles<'a> {
         self.state.node(&self.path).is_none_or(|node| node.instance != handle.instance)
     }
 
-    pub(super) async fn open(&mut self, create: Option<v1::Creation>, lock_delay_ms: u32) -> Result<()> {
+    pub(super) async fn open(&mut self, open: v1::OpenNode) -> Result<()> {
         let mode =
             Some(v1::Mode { read: self.purpose == Purpose::EphemeralFile, write: true, change_acl: false });
         let path = self.path.as_str().to_owned();
         self.step(Operation::OpenNode(v1::OpenNode {
             path,
             mode,
-            create,
-            lock_delay_ms,
-            ..v1::OpenNode::default()
+            owner: self.purpose.owner().to_owned(),
+            ..open
         }))
         .await
     }
@@ -149,7 +188,11 @@ impl<'a> Handles<'a> {
     pub(super) async fn confirm_losses(&mut self, generation: Option<u64>) -> Result<()> {
         loop {
             let losses = self.state.unconfirmed_losses(self.session.id, &self.path).into_iter();
-            let meant = losses.filter(|(_, lost)| generation.is_none_or(|meant| meant == *lost));
+            // A closed handle has no owner any more, so an owner must name its acquisition.
+            let is_named = |id| generation.is_some() && self.state.handle(self.session.id, id).is_none();
+            let meant = losses.filter(|(id, lost)| {
+                generation.is_none_or(|meant| meant == *lost) && (self.is_own(*id) || is_named(*id))
+            });
             let lost: Vec<HandleId> = meant.map(|(handle, _)| handle).collect();
             if lost.is_empty() {
                 return Ok(());
@@ -212,6 +255,6 @@ pub(super) fn new_file(ephemeral: bool) -> v1::Creation {
     v1::Creation { kind: v1::Kind::File.into(), ephemeral, parents: true, ..v1::Creation::default() }
 }
 
-fn closing(handles: &[HandleId]) -> Operation {
+pub(super) fn closing(handles: &[HandleId]) -> Operation {
     Operation::CloseHandles(v1::CloseHandles { handles: handles.iter().map(|handle| handle.0).collect() })
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use bramah_machine::{Handle, HandleId, NodeKind, Place};
+use bramah_machine::internal::EMBARGO_VERSION;
+use bramah_machine::{Handle, HandleId, NodeKind, Place, State};
 use bramah_server_front::translate;
 use bramah_wire::limits::MAX_DEADLINE;
 use bramah_wire::v1;
@@ -12,13 +13,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::handles::{Handles, Purpose, new_file};
+use super::handles::{Handles, Purpose, closing, new_file};
 use super::transactions::parse_sequencer;
 use crate::call::Call;
 use crate::problem::{Problem, Result, answer};
 use crate::route::{Empty, Json, Route};
 
-/// A long poll renews the lease and checks its place at least this often.
+/// A long poll checks its place at least this often.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// Reverse proxies give up after 60 s by default, so the answer has to come earlier.
@@ -53,8 +54,31 @@ pub(super) struct AcquireOptions {
     pub(super) lock_delay_ms: u32,
     /// Acquire the lock in shared mode.
     pub(super) shared: bool,
-    /// If this request creates the file, delete it once nobody holds or waits for its lock.
+    /// If this request creates the node, delete it once nobody holds or waits for its lock. The directories that are created
+    /// for it go once they are empty.
     pub(super) ephemeral: bool,
+    /// Who acquires the lock within the session, such as a thread; at most 64 bytes. Different owners exclude each other.
+    pub(super) owner: String,
+    /// Acquire one of so many permits of a semaphore; at most 10000. This implies `shared`.
+    pub(super) permits: u32,
+}
+
+impl AcquireOptions {
+    fn is_shared(&self) -> bool {
+        self.shared || self.permits > 0
+    }
+
+    fn opening(&self, found: Option<NodeKind>) -> v1::OpenNode {
+        let file = v1::Creation { ephemeral_parents: self.ephemeral, ..new_file(self.ephemeral) };
+        let create = match found {
+            // The client libraries keep files in the node of a semaphore.
+            _ if self.permits > 0 => Some(v1::Creation { kind: v1::Kind::Directory.into(), ..file }),
+            None | Some(NodeKind::File) => Some(file),
+            Some(NodeKind::Directory | NodeKind::Counter) => None,
+        };
+        let (lock_delay_ms, permits, shared) = (self.lock_delay_ms, self.permits, self.is_shared());
+        v1::OpenNode { create, lock_delay_ms, permits, shared, try_acquire: true, ..v1::OpenNode::default() }
+    }
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -70,6 +94,9 @@ struct Acquired {
 pub(super) struct ReleaseOptions {
     /// Release the lock only if it has this sequencer, so that a delayed request cannot release a later acquisition.
     pub(super) sequencer: Option<String>,
+    /// The `owner` with which it was acquired.
+    #[serde(default)]
+    pub(super) owner: String,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -174,7 +201,13 @@ async fn lock(call: Call, options: AcquireOptions, (): ()) -> Result<Acquired> {
 pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1::Sequencer> {
     let wait = wait_time(call, options.wait_ms)?;
     let (until, queues) = (Instant::now() + wait, options.keep_place || !wait.is_zero());
-    let mut handles = Handles::of(call, call.node()?, Purpose::Lock, wait).await?;
+    let mut handles = Handles::of(call, call.node()?, Purpose::Lock { owner: &options.owner }, wait).await?;
+    if (options.permits > 0 || !options.owner.is_empty())
+        && call.cell().read(State::version) < EMBARGO_VERSION
+    {
+        let why = "`owner` and `permits` need version 7, which this cell does not use yet; upgrade all its replicas";
+        return Err(Problem::new(Code::Unavailable, why));
+    }
     // This comes before the first look, so that no grant is missed.
     let mut grants = call.cell().follow(handles.session.id);
     let id = open(&mut handles, options).await?;
@@ -190,13 +223,21 @@ pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1:
         match handle.place {
             Place::Holding { .. } => return held(call, &handles, &handle, options),
             Place::Apart if gave_up => {
-                // A handle that stays open does no harm, and the next request uses it.
-                let _ = handles.close_if_unchanged(id).await;
+                if options.owner.is_empty() {
+                    // A handle that stays open does no harm, and the next request uses it.
+                    let _ = handles.close_if_unchanged(id).await;
+                } else {
+                    // An owner may never come again. If the step is refused, a retry may have got the lock meanwhile.
+                    handles.step(closing(&[id])).await?;
+                    if handles.look().await?.iter().any(|(open, _)| *open == id) {
+                        continue;
+                    }
+                }
                 let why = format!("the lock of {} is not free; set `wait_ms` to wait for it", handle.path);
                 return Err(not_granted(call, &handle.path, why));
             }
             Place::Apart => {
-                let acquire = v1::Acquire { handle: id.0, shared: options.shared, wait: queues };
+                let acquire = v1::Acquire { handle: id.0, shared: options.is_shared(), wait: queues };
                 match handles.step(Operation::Acquire(acquire)).await {
                     Err(problem) if problem.code() == Code::LockHeld => gave_up = true,
                     stepped => stepped?,
@@ -240,9 +281,18 @@ fn not_granted(call: &Call, path: &bramah_machine::Path, otherwise: String) -> P
 async fn open(handles: &mut Handles<'_>, options: &AcquireOptions) -> Result<HandleId> {
     loop {
         let Some((id, handle)) = handles.look().await?.into_iter().next() else {
-            // Directories and counters have locks, too.
-            let is_file = handles.state.stat(&handles.path).map_or(true, |stat| stat.kind == NodeKind::File);
-            handles.open(is_file.then(|| new_file(options.ephemeral)), options.lock_delay_ms).await?;
+            let kind = |handles: &Handles<'_>| handles.state.stat(&handles.path).ok().map(|stat| stat.kind);
+            let found = kind(handles);
+            match handles.open(options.opening(found)).await {
+                // An ephemeral directory may have come or gone meanwhile.
+                Err(problem) if matches!(problem.code(), Code::NotFound | Code::WrongKind) => {
+                    handles.look().await?;
+                    if kind(handles) == found {
+                        return Err(problem);
+                    }
+                }
+                opened => opened?,
+            }
             continue;
         };
         let is_outdated = handles.is_deleted(&handle) || handle.lock_delay_ms != options.lock_delay_ms;
@@ -277,7 +327,8 @@ fn held(
     handle: &Handle,
     options: &AcquireOptions,
 ) -> Result<v1::Sequencer> {
-    let sequencer = handles.state.sequencer_of(handle).filter(|sequencer| sequencer.shared == options.shared);
+    let sequencer =
+        handles.state.sequencer_of(handle).filter(|sequencer| sequencer.shared == options.is_shared());
     sequencer.map(|held| translate::named_sequencer(held, &handles.state, call.cell().name())).ok_or_else(
         || {
             Problem::new(
@@ -289,7 +340,8 @@ fn held(
 }
 
 pub(super) async fn release(call: Call, options: ReleaseOptions, (): ()) -> Result<Released> {
-    let mut handles = Handles::of(&call, call.node()?, Purpose::Lock, Duration::ZERO).await?;
+    let mut handles =
+        Handles::of(&call, call.node()?, Purpose::Lock { owner: &options.owner }, Duration::ZERO).await?;
     let mut meant = options.sequencer.as_deref().map(parse_sequencer).transpose()?;
     if let Some(meant) = &mut meant
         && let Ok((path, _)) = translate::parse_name(&meant.path, call.cell().name())

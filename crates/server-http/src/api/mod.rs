@@ -1,6 +1,7 @@
 //! The routes of the API, with a module for each topic. The comments on the types of queries and bodies appear in the
 //! OpenAPI document.
 
+mod event_stream;
 mod handles;
 mod ephemeral;
 mod files;
@@ -9,6 +10,7 @@ mod access;
 mod nodes;
 mod transactions;
 mod sessions;
+mod session_events;
 mod locks;
 mod elections;
 mod services;
@@ -35,6 +37,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         access::routes(),
         transactions::routes(),
         sessions::routes(),
+        session_events::routes(),
         locks::routes(),
         elections::routes(),
         services::routes(),

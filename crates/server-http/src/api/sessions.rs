@@ -1,8 +1,10 @@
 //! Sessions. No replica keeps anything for one outside the replicated state, so each request may go to another.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use bramah_machine::SessionId;
+use bramah_machine::internal::owner_of;
+use bramah_machine::{Handle, HandleId, Place, SessionId, State};
 use bramah_server_front::audit::{Change, Sender};
 use bramah_server_front::opening::{self, Credentials};
 use bramah_server_front::translate;
@@ -17,6 +19,9 @@ use crate::headers::{CONFIRMED, SessionKey, number};
 use crate::problem::{Problem, Result, answer};
 use crate::route::{Empty, Route};
 
+/// A client must not spend its lease at a replica that has no leader.
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("POST /v1/sessions", open).named("open_session", "Open a session"),
@@ -26,6 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
             .named("expire_session", "Revoke any session, and wait until it has ended"),
         Route::new("POST /v1/session/keep-alive", keep_alive)
             .urgent()
+            .within(KEEP_ALIVE_TIMEOUT)
             .named("keep_alive", "Renew the lease of a session")
             .in_session()
             .with(&[CONFIRMED]),
@@ -55,6 +61,10 @@ struct OpenedSession {
     id: u64,
     /// The session lives at least this long after the request was sent.
     lease_ms: u32,
+    /// The name of the cell. A request with this name in the header `Bramah-Cell` gets 503 from any other cell.
+    cell: String,
+    /// The version of the cell. Owners and permits of locks need version 7.
+    cell_version: u32,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -63,6 +73,35 @@ struct Lease {
     lease_ms: u32,
     /// The sequencers of the locks that the session holds. A lock that is not listed here has been lost.
     locks: Vec<String>,
+    /// The locks that the session holds or waits for.
+    claims: Vec<Claim>,
+}
+
+/// A lock that a session holds or waits for.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Claim {
+    pub(super) path: String,
+    /// Empty if the request named none.
+    pub(super) owner: String,
+    /// Null unless the lock is held.
+    pub(super) sequencer: Option<String>,
+}
+
+impl Claim {
+    pub(super) fn of(
+        call: &Call,
+        state: &State,
+        (session, id): (SessionId, HandleId),
+        handle: &Handle,
+    ) -> Claim {
+        let held = state.sequencer_of(handle).filter(|sequencer| state.check_sequencer(sequencer).is_ok());
+        Claim {
+            path: handle.path.to_string(),
+            owner: owner_of(state, session, id).to_owned(),
+            sequencer: held
+                .map(|held| translate::named_sequencer(held, state, call.cell().name()).to_string()),
+        }
+    }
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -165,7 +204,13 @@ async fn open(call: Call, options: OpenOptions, (): ()) -> Result<OpenedSession>
         SessionKey { id: opening::start(call.cell(), &open, &credentials, call.deadline()).await?, secret };
     report(&call, session, "open_session");
     let lease_ms = call.renew(session).await.map_err(Problem::uncertain)?;
-    Ok(OpenedSession { session: session.to_string(), id: session.id.0, lease_ms })
+    Ok(OpenedSession {
+        session: session.to_string(),
+        id: session.id.0,
+        lease_ms,
+        cell: call.cell().name().to_owned(),
+        cell_version: call.cell().view().version(),
+    })
 }
 
 async fn keep_alive(call: Call, _: Empty, (): ()) -> Result<Lease> {
@@ -177,14 +222,10 @@ async fn keep_alive(call: Call, _: Empty, (): ()) -> Result<Lease> {
     }
     let lease_ms = call.renew(session).await?;
     let state = call.cell().view();
-    let held = state.handles_of(session.id).filter_map(|(_, handle)| state.sequencer_of(handle));
-    let valid = held.filter(|sequencer| state.check_sequencer(sequencer).is_ok());
-    Ok(Lease {
-        lease_ms,
-        locks: valid
-            .map(|held| translate::named_sequencer(held, &state, call.cell().name()).to_string())
-            .collect(),
-    })
+    let placed = state.handles_of(session.id).filter(|(_, handle)| handle.place != Place::Apart);
+    let claims: Vec<_> =
+        placed.map(|(id, handle)| Claim::of(&call, &state, (session.id, id), handle)).collect();
+    Ok(Lease { lease_ms, locks: claims.iter().filter_map(|claim| claim.sequencer.clone()).collect(), claims })
 }
 
 async fn end(call: Call, _: Empty, (): ()) -> Result<Empty> {

@@ -10,7 +10,6 @@ use bramah_cell::{Follower, Interest, Kinds, Told};
 use bramah_machine::{Extent, Path, State};
 use bramah_server_front::{translate, watch_start};
 use bramah_wire::v1;
-use futures_util::{StreamExt, stream};
 use schemars::JsonSchema;
 use schemars::SchemaGenerator;
 use serde::{Deserialize, Serialize};
@@ -19,19 +18,16 @@ use tokio::time::Instant;
 use tokio::time::sleep_until;
 
 use super::counters::CounterValue;
+use super::event_stream::{self, EVENTS_AT_ONCE, Source};
 use super::nodes::NodeKind;
 use crate::call::Call;
 use crate::headers::{LAST_EVENT_ID, number};
 use crate::problem::Result;
-use crate::response::{Response, json_line, streamed};
+use crate::response::{Response, json_line};
 use crate::route::{Output, Route};
-
-const MEDIA_TYPE: &str = "text/event-stream";
 
 /// How often a watch proves that its replica still follows a leader. This also keeps proxies from closing it.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
-
-const EVENTS_AT_ONCE: usize = 128;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -167,8 +163,7 @@ fn permit(call: &Call, path: &Path, extent: Extent) -> Result<()> {
     Ok(call.cell().read(|state| state.permissions(call.principal()).read(path).map(drop))?)
 }
 
-impl Watch {
-    /// The next messages, or why the watch ends.
+impl Source for Watch {
     async fn next(&mut self) -> Result<String> {
         loop {
             let messages = tokio::select! {
@@ -183,7 +178,9 @@ impl Watch {
             tokio::task::yield_now().await;
         }
     }
+}
 
+impl Watch {
     async fn progress(&mut self) -> Result<String> {
         let call = &self.call;
         call.unless_interrupted(async { Ok(call.barrier().await?) }).await?;
@@ -272,17 +269,10 @@ impl From<v1::Event> for Event {
 impl Output for Watch {
     fn into_response(mut self) -> Response {
         let first = self.notice(if self.begun.gap { "gap" } else { "ready" }, 0);
-        let rest = stream::unfold(Some(self), |watch| async move {
-            let mut watch = watch?;
-            Some(match watch.next().await {
-                Ok(messages) => (messages, Some(watch)),
-                Err(problem) => (format!("event: failure\ndata: {}\n", json_line(&problem.details())), None),
-            })
-        });
-        streamed(MEDIA_TYPE, stream::iter([first]).chain(rest).map(|text| Ok(text.into())))
+        event_stream::respond(first, self)
     }
 
     fn describe(schemas: &mut SchemaGenerator) -> Value {
-        json!({ "content": { MEDIA_TYPE: { "schema": { "type": "string" }, "x-data-schema": schemas.subschema_for::<Event>() } } })
+        event_stream::describe::<Event>(schemas)
     }
 }

@@ -181,6 +181,14 @@ async fn locks_ended_sessions_and_acls_invalidate() {
     until(async || reader.stat("/a/here").await.is_err()).await;
     assert_eq!(lock_generation().await, None);
 
+    // The opening of a directory creates nothing, but may acquire its lock.
+    let of_directory = async || cache.stat("/a").await.unwrap().lock_generation;
+    let mode = Some(v1::Mode { write: true, ..Default::default() });
+    let open = v1::OpenNode { path: "/a".into(), mode, try_acquire: true, ..Default::default() };
+    let ((mut stream, _), before) = (replica.new_session().await, cached(&cache, of_directory).await);
+    stream.done(1, Operation::OpenNode(open)).await;
+    assert_eq!(of_directory().await, before + 1);
+
     reader.set("/acl/readers", "*").parents().await.unwrap();
     reader.set_acl_names("/a", AclNames { read: "readers".into(), ..AclNames::default() }).await.unwrap();
     cached(&cache, async || cache.list("/a").await).await.unwrap();

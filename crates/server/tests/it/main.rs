@@ -21,6 +21,7 @@ mod outages;
 mod principals;
 mod raw;
 mod recipes;
+mod jobs;
 mod revocation;
 mod s3;
 mod session;

@@ -116,6 +116,7 @@ async fn nodes_and_quotas_are_described() {
             acl: Some(acl.clone()),
             parents: true,
             must: true,
+            ..v1::Creation::default()
         }),
         ..v1::OpenNode::default()
     };

@@ -43,6 +43,7 @@ mod partial;
 mod partition;
 mod paused;
 mod power_cut;
+mod redeployed_workers;
 mod reset_connections;
 mod returning_leader;
 mod rolling_restart;
@@ -138,6 +139,7 @@ fn of_cell() -> Vec<Box<dyn Fault>> {
     vec![
         Box::new(applications_die::ApplicationsDie),
         Box::new(cancelled_twins::CancelledTwins),
+        Box::new(redeployed_workers::RedeployedWorkers),
         Box::new(clock_jump::ClockJump),
         Box::new(clock_rate::ClockRate),
         Box::new(compacted_deletion::CompactedDeletion),

@@ -38,6 +38,7 @@ mod keyspace_trials;
 mod http;
 mod late_requests;
 mod recipes;
+mod workers;
 mod traffic;
 mod upgrade;
 mod probes;

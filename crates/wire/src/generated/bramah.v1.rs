@@ -695,6 +695,13 @@ pub struct OpenNode {
     /// The mode for `try_acquire`.
     #[prost(bool, tag = "7")]
     pub shared: bool,
+    /// While the handle is open, at most so many handles share the lock of the node; 0: no limit; at most 10,000. The call is
+    /// refused if an open handle has another limit. This has no effect before cell version 7.
+    #[prost(uint32, tag = "8")]
+    pub permits: u32,
+    /// Up to 64 bytes by which the HTTP API tells the users of one session apart. It needs cell version 7.
+    #[prost(string, tag = "9")]
+    pub owner: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Creation {
@@ -714,6 +721,9 @@ pub struct Creation {
     /// Create missing ancestors.
     #[prost(bool, tag = "6")]
     pub parents: bool,
+    /// With `ephemeral`: these ancestors are ephemeral too, so they go once they are empty. This has no effect before cell version 7.
+    #[prost(bool, tag = "7")]
+    pub ephemeral_parents: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CloseHandles {
@@ -797,7 +807,7 @@ pub mod on_handle {
 pub struct ReadOnHandle {
     #[prost(uint64, tag = "1")]
     pub handle: u64,
-    #[prost(oneof = "read_on_handle::Verb", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "read_on_handle::Verb", tags = "2, 3, 4, 5, 6, 7")]
     pub verb: ::core::option::Option<read_on_handle::Verb>,
 }
 /// Nested message and enum types in `ReadOnHandle`.
@@ -815,10 +825,16 @@ pub mod read_on_handle {
         /// The sequencer of the lock that this handle holds.
         #[prost(message, tag = "6")]
         Sequencer(super::GetSequencer),
+        #[prost(message, tag = "7")]
+        Permit(super::FindPermit),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetSequencer {}
+/// Looks for a free lock among the children `0` to `permits - 1` of a directory, which need not exist. It is refused with
+/// `INVALID_ARGUMENT` unless `OpenNode.permits` limits the lock of the directory.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindPermit {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetAcl {
     #[prost(string, tag = "1")]
@@ -1016,7 +1032,7 @@ pub struct ListSessions {
 pub struct Outcome {
     #[prost(
         oneof = "outcome::Outcome",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
     )]
     pub outcome: ::core::option::Option<outcome::Outcome>,
 }
@@ -1057,10 +1073,18 @@ pub mod outcome {
         Sessions(super::SessionPage),
         #[prost(message, tag = "16")]
         Quota(super::QuotaState),
+        #[prost(message, tag = "17")]
+        Permit(super::FreePermit),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Done {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FreePermit {
+    /// One of the free permits, at random; absent if there is none.
+    #[prost(uint32, optional, tag = "1")]
+    pub number: ::core::option::Option<u32>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeOpened {
     #[prost(uint64, tag = "1")]

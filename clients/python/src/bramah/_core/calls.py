@@ -26,6 +26,7 @@ _READS = {
     "list_locks": "locks",
     "contents": "contents",
     "sequencer": "sequencer",
+    "permit": "permit",
 }
 _COMMANDS = {
     "set_contents": "written",

@@ -65,11 +65,15 @@ class Cells:
         self._links: dict[KnownCell, Link] = {}
 
     async def close(self) -> None:
-        await asyncio.gather(*(link.session.close() for link in [self._local_link, *self._links.values()]))
+        await asyncio.gather(*(session.close() for session in self.sessions))
+
+    @property
+    def sessions(self) -> list[Session]:
+        return [link.session for link in [self._local_link, *self._links.values()]]
 
     @property
     def has_handles(self) -> bool:
-        return any(link.session.handles for link in [self._local_link, *self._links.values()])
+        return any(session.handles for session in self.sessions)
 
     def map_of(self, name: str) -> CellMap:
         return self._maps.get(name) or CellMap()

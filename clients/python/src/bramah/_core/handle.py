@@ -59,6 +59,8 @@ class Handle:
         """Trusts this handle no more than `basis`, and loses it with that. Both must share `changes`."""
         self._basis = basis
         basis._dependents.append(self)
+        if basis.error:
+            self._lose(basis.error)
 
     def end_work(self, work: object) -> None:
         if work in self.work:

@@ -2,11 +2,9 @@
 
 import asyncio
 import re
-import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from .._options import check_wait
 from .._proto import bramah_pb2 as pb
 from .._txn import Guard, Op, to_operation
 from .._values import EventKind, Item, to_file
@@ -28,6 +26,7 @@ from .reads import read_file
 from .resource import Resource
 from .router import Router
 from .runtime import log
+from .wait import Wait
 from .watches import Watch
 
 T = TypeVar("T")
@@ -52,6 +51,12 @@ async def put(router: Router, path: str, contents: bytes, timeout: float | None)
     return number
 
 
+def number_of(path: str) -> int:
+    if not re.fullmatch(r"[0-9]{1,20}", name := path.rpartition("/")[2]):
+        raise InvalidArgument(f"{path} is not a queue item: delete it")
+    return int(name)
+
+
 class Taking(Resource):
     """Takes one item for a caller who may give up at any moment. It goes back unless `is_delivered`."""
 
@@ -61,51 +66,37 @@ class Taking(Resource):
         self.is_delivered = False
         self._router = router
         self._path = path
-        self._timeout = check_wait(timeout)
-        self._began = time.monotonic()
+        self._patience = Wait(timeout, f"an item of {path}")
         self._is_stopped = False
         self.is_in_doubt = False  # A deletion of the item may have happened.
         self._prepare_turn()
 
     def _prepare_turn(self) -> None:
-        self._lock = Acquisition(self._router, lock_request(f"{self._path}/lock"), self._left)
+        self._lock = Acquisition(self._router, lock_request(f"{self._path}/lock"), self._patience.left)
         self._watch = Watch(f"{self._path}/items", subtree=True, kinds=[EventKind.CREATED], buffer=1)
         self._watch.inbox.changes = self._lock.changes
         self._deletion: asyncio.Task[None] | None = None
 
-    @property
-    def _left(self) -> float | None:
-        return None if self._timeout is None else max(self._began + self._timeout - time.monotonic(), 0)
-
     async def start(self) -> None:
-        failures = 0
-        while True:
-            try:
-                return await self._take_in_turn()
-            except Error as error:
-                if self.is_in_doubt or self._left == 0 or not isinstance(error, _PASSING):
-                    raise
-                self._router.unwatch(self._watch)
-                self._lock.stop()
-                failures += 1
-                await self._pause(failures, error)
-            self._prepare_turn()
-
-    async def _pause(self, failures: int, error: Error) -> None:
-        log.warning("still waiting for an item of %s: %s", self._path, error)
-        pause, left = backoff(failures, _LONGEST_PAUSE), self._left
-        await asyncio.sleep(pause if left is None else min(pause, left))
+        # The outcome of a deletion decides who has the item.
+        async with self._patience.limit_outage(self._router.local, unless=lambda: self._deletion):
+            while True:
+                try:
+                    return await self._take_in_turn()
+                except _PASSING as error:
+                    if self.is_in_doubt:
+                        raise
+                    self._router.unwatch(self._watch)
+                    self._lock.stop()
+                    await self._patience.pause_after(error)
+                self._prepare_turn()
 
     async def _outlast_outage(self, attempt: Callable[[], Awaitable[T]]) -> T:
-        failures = 0
         while True:
             try:
                 return await attempt()
             except TransientError as error:
-                if self._left == 0:
-                    raise
-                failures += 1
-                await self._pause(failures, error)
+                await self._patience.pause_after(error)
 
     async def _take_in_turn(self) -> None:
         try:
@@ -114,10 +105,9 @@ class Taking(Resource):
             raise QueueEmpty(f"{self._empty()}, or an earlier consumer still holds its lock") from None
         name = await self._first() or await self._wait_for_first()
         self._item_path = path = f"{self._watch.path}/{name}"
-        if not re.fullmatch(r"[0-9]{1,20}", name):
-            raise InvalidArgument(f"{path} is not a queue item: delete it")
+        number = number_of(path)
         file = to_file(await self._router.call(pb.Operation(get_contents=pb.GetContents(path=path))))
-        self.item = Item(int(name), file.contents)
+        self.item = Item(number, file.contents)
         try:
             await self._outlast_outage(self._await_deletion)
         except LockLost:
@@ -150,7 +140,7 @@ class Taking(Resource):
         return entries[0].name if entries else None
 
     async def _wait_for_first(self) -> str:
-        if self._left == 0:
+        if self._patience.left == 0:
             raise self._empty()
         await self._router.watch(self._watch)
         events = self._watch.inbox
@@ -160,14 +150,14 @@ class Taking(Resource):
             return events.items or events.error
 
         while not (name := await self._first()):
-            if not await events.changes.until(has_news, self._left):
+            if not await events.changes.until(has_news, self._patience.left):
                 raise self._empty()
             await events.wait()
             events.items.clear()
         return name
 
     def _empty(self) -> QueueEmpty:
-        return QueueEmpty(f"the queue {self._path} had no item within {self._timeout} s")
+        return QueueEmpty(f"the queue {self._path} had no item within {self._patience.timeout} s")
 
     def stop(self) -> None:
         if self._is_stopped:

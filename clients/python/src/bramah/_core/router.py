@@ -15,8 +15,10 @@ from .handle import Handle, open_handle
 from .inbox import Changes
 from .merger import Merger
 from .routing import Place, Route
+from .runtime import log
 from .session import Session
 from .watches import Watch
+from .work import Work, Worker
 
 _FINISH_TIMEOUT = 2.0
 
@@ -24,6 +26,7 @@ _FINISH_TIMEOUT = 2.0
 class Router:
     def __init__(self, local: Session) -> None:
         self.local = local
+        self.work = Work()
         self._cells = Cells(local)
         self._mergers: dict[Watch, Merger] = {}
         self._unfinished: set[asyncio.Task[None]] = set()
@@ -38,7 +41,20 @@ class Router:
         self._unfinished.add(task := self.local.spawn(work))
         task.add_done_callback(self._unfinished.discard)
 
+    async def await_work(self, caller: Worker) -> bool:
+        """Waits a while for the work of others. Returns whether the sessions can end now."""
+        if not await self.work.ended(self.local.options.timeout, besides=caller):
+            log.warning(
+                "the client is closed, but its session stays until the work under its locks has ended"
+            )
+        return await self.work.ended(0)
+
     async def close(self) -> None:
+        self.work.is_closing = True
+        for session in self._cells.sessions:
+            for handle in session.handles.values():
+                handle.changes.notify()
+        await self.work.ended()
         if self._unfinished:
             await asyncio.wait(self._unfinished, timeout=_FINISH_TIMEOUT)
         await self._cells.close()

@@ -7,6 +7,7 @@ import logging
 import os
 import queue
 import re
+import threading
 import time
 import warnings
 from collections.abc import Awaitable, Callable, Coroutine
@@ -17,6 +18,7 @@ from ..errors import Closed, Forked
 from .exit import ExitHook
 from .mailbox import Mailbox
 from .threads import call_application, current_hub, new_selector, start_thread, this_thread
+from .work import exiting_threads
 
 T = TypeVar("T")
 _STOP_TIMEOUT = 5.0
@@ -213,10 +215,12 @@ class Runtime:
     def stop(self) -> None:
         self._thread.stop()
 
-    async def close(self) -> None:
-        """Stops the thread, and waits for the cleanup."""
+    async def close(self, can_clean_up: Callable[[], Awaitable[bool]] | None = None) -> None:
+        """Stops the thread, and waits for the cleanup unless that is held up."""
         self.stop()
         with contextlib.suppress(Closed):
+            if can_clean_up and not await self.run(can_clean_up):
+                return
             await self.run(lambda: asyncio.sleep(_STOP_TIMEOUT))
         if _blocking.get():
             self._thread.join()
@@ -228,6 +232,7 @@ _running: set[_Thread] = set()
 
 def _stop_all() -> None:
     """Ends the sessions, so that others need not wait for their leases."""
+    exiting_threads.add(threading.get_ident())
     threads = _running.copy()
     for thread in threads:
         thread.stop()

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import secrets
-import time
 
 from .._proto import bramah_pb2 as pb
 from ..errors import InvalidArgument, LockHeld, PermissionDenied, WrongKind
@@ -11,7 +10,9 @@ from .handle import Handle
 from .lock import UNTIL_STOP, Acquisition, lock_request
 from .router import Router
 
-MAX_PERMITS = 64
+MAX_PERMITS = 10_000
+_MAX_QUEUES = 64  # In a cell that cannot count permits, a client waits for so many of them at once.
+_LOOK_EVERY = 0.25
 
 
 class Permit(Acquisition):
@@ -23,17 +24,13 @@ class Permit(Acquisition):
         # With several permits, those of the others must stay usable when a holder fails.
         request = lock_request(path, lock_delay if permits == 1 else 0)
         request.create.kind = pb.KIND_DIRECTORY
+        request.permits, request.try_acquire, request.shared = permits, True, True
         super().__init__(router, request, timeout)
         self._permits = permits
         self._lock_delay = lock_delay
-        self._began = time.monotonic()
         self._directory: Acquisition | None = None
         self._number: Handle | None = None
         self._files: list[Acquisition] = []
-
-    @property
-    def _left(self) -> float | None:
-        return None if self._timeout is None else max(self._began + self._timeout - time.monotonic(), 0)
 
     def begin_work(self, work: object = UNTIL_STOP) -> bool:
         if self._directory:  # The work relies on its shared lock too.
@@ -51,20 +48,18 @@ class Permit(Acquisition):
 
     async def _attempt(self) -> None:
         await self._open_directory()
+        if self._directory:  # Only as many clients share its lock as there are permits.
+            await self._directory.acquire(self._patience.left)
         await self._check_number()
-        await self._open_files()
-        if self._directory:
-            assert self._directory._handle
-            for handle in filter(None, [*(file._handle for file in self._files), self._number]):
-                handle.depend_on(self._directory._handle)
-            await self._directory.acquire(self._left)
-        granted = await self._try_each() or await self._wait_for_any()
+        granted = await self._take_free() or await self._take_any()
         self._handle, self.sequencer = granted._handle, granted.sequencer
         self._files.remove(granted)
         self._close_files()
 
     async def _open_directory(self) -> None:
-        self._directory = Acquisition(self._router, self._request, None, shared=True, changes=self.changes)
+        self._directory = Acquisition(
+            self._router, self._request, self._patience.timeout, shared=True, changes=self.changes
+        )
         try:
             await self._directory.open()
         except PermissionDenied:
@@ -80,6 +75,7 @@ class Permit(Acquisition):
             self._number = handle = await self._router.open(request, self.changes)
         except PermissionDenied:
             return
+        self._include(handle)
         if handle.created:
             return
         read = pb.ReadOnHandle(handle=handle.number, contents=pb.GetContents())
@@ -90,15 +86,47 @@ class Permit(Acquisition):
                 f"not {self._permits}: use the same number"
             )
 
-    async def _open_files(self) -> None:
+    def _include(self, handle: Handle | None) -> None:
+        """Lets the handle be lost with the lock of the directory."""
+        if handle and self._directory and self._directory._handle:
+            handle.depend_on(self._directory._handle)
+
+    async def _take_free(self) -> Acquisition | None:
+        """Takes a permit that the cell names. Returns None if the cell cannot do that."""
+        while self._directory and (directory := self._directory._handle):
+            self._directory.check_handle()
+            find = pb.ReadOnHandle(handle=directory.number, permit=pb.FindPermit())
+            try:
+                free = (await directory.call(pb.Operation(read_on_handle=find))).permit
+            except InvalidArgument:
+                break
+            if free.HasField("number"):
+                await self._open_file(free.number, try_acquire=True)
+                if granted := await self._try_each():
+                    return granted
+                self._close_files()  # Somebody else has got that one.
+            elif self._patience.left == 0:
+                raise self._in_use()
+            else:  # The remaining permit is in its lock-delay, whose end has no event.
+                await self._patience.sleep(_LOOK_EVERY)
+        return None
+
+    async def _take_any(self) -> Acquisition:
+        """Takes a permit without the help of the cell, by joining the queue of each."""
         first = secrets.randbelow(self._permits)  # Clients should not all try the same one first.
-        for index in range(first, first + self._permits):
-            request = lock_request(f"{self.path}/{index % self._permits}", self._lock_delay)
-            self._files.append(Acquisition(self._router, request, None, changes=self.changes))
+        numbers = [(first + offset) % self._permits for offset in range(min(self._permits, _MAX_QUEUES))]
         # All must have ended before a failure closes them.
-        for error in await asyncio.gather(*(file.open() for file in self._files), return_exceptions=True):
+        for error in await asyncio.gather(*map(self._open_file, numbers), return_exceptions=True):
             if error:
                 raise error
+        return await self._try_each() or await self._wait_for_any()
+
+    async def _open_file(self, number: int, *, try_acquire: bool = False) -> None:
+        request = lock_request(f"{self.path}/{number}", self._lock_delay)
+        request.try_acquire = try_acquire
+        self._files.append(file := Acquisition(self._router, request, None, changes=self.changes))
+        await file.open()
+        self._include(file._handle)
 
     async def _try_each(self) -> Acquisition | None:
         for file in self._files:
@@ -108,7 +136,7 @@ class Permit(Acquisition):
         return None
 
     async def _wait_for_any(self) -> Acquisition:
-        if (left := self._left) != 0:
+        if (left := self._patience.left) != 0:
             waits = {asyncio.create_task(file.acquire(None)): file for file in self._files}
             try:
                 done, _ = await asyncio.wait(waits, timeout=left, return_when=asyncio.FIRST_COMPLETED)
@@ -119,20 +147,24 @@ class Permit(Acquisition):
             for wait in done:
                 wait.result()
                 return waits[wait]
-        raise LockHeld(f"no permit of {self.path} was free within {self._timeout} s: see `bramah lock ls`")
+        raise self._in_use()
+
+    def _in_use(self) -> LockHeld:
+        seconds = self._patience.timeout
+        return LockHeld(f"no permit of {self.path} was free within {seconds} s: see `bramah lock ls`")
 
     def _close_files(self) -> None:
         while self._files:
             self._files.pop().stop()
 
     def close_handles(self) -> None:
-        # The permit comes last, so that the others are done once its release is confirmed.
+        # The directory comes last, so that the next client finds the permit free.
         self._close_files()
+        super().close_handles()
         if self._number:
             self._number.close()
         if self._directory:
             self._directory.stop()
-        super().close_handles()
 
     async def stopped(self, timeout: float | None) -> None:
         await super().stopped(timeout)

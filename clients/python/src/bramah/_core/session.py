@@ -116,6 +116,15 @@ class Session:
         return self._closed is not None
 
     @property
+    def _is_served(self) -> bool:
+        return self._addresses.knows_leader and self.state is SessionState.HEALTHY
+
+    @property
+    def has_outage(self) -> bool:
+        """The first attempt to connect is none."""
+        return not self._is_served and bool(self.cell or self._addresses.failed_rounds)
+
+    @property
     def is_idle(self) -> bool:
         return not self.handles and self._calls.is_empty
 
@@ -132,8 +141,7 @@ class Session:
 
     def timed_out(self, message: str) -> DeadlineExceeded:
         """Returns the error for a timeout that has run out now."""
-        is_served = self._addresses.knows_leader and self.state is SessionState.HEALTHY
-        return DeadlineExceeded(message) if is_served else Outage(message)
+        return DeadlineExceeded(message) if self._is_served else Outage(message)
 
     async def open(self, timeout: float | None = None) -> None:
         addresses, timeout = self._addresses, self.timeout(timeout)
@@ -149,19 +157,21 @@ class Session:
         raise Unavailable(f"cannot connect within {timeout:g} s: {addresses.describe()}")
 
     async def close(self) -> None:
+        matters = not self.is_idle  # Others may be waiting for what the session has.
         self._shut(Closed("the client is closed: connect again"))
         self._wake()
-        await self._changes.until(self._has_ended, _END_TIMEOUT)
+        await self._changes.until(lambda: self._has_ended(insists=matters), _END_TIMEOUT)
         if self.id:
-            log.info("the cell did not confirm the end of session %d, so its lease must run out", self.id)
+            report = log.warning if matters else log.info
+            report("the cell did not confirm the end of session %d, so its lease must run out", self.id)
         self._stop()
         # Let the callers collect their errors before their tasks are cancelled.
         await asyncio.sleep(0.001)
 
-    def _has_ended(self) -> bool:
+    def _has_ended(self, *, insists: bool) -> bool:
         if self._confirmations:
             return False
-        return not self.id or self._addresses.failed_rounds > 0
+        return not self.id or (self._addresses.failed_rounds > 0 and not insists)
 
     def check_open(self) -> None:
         if self._closed:
@@ -593,7 +603,7 @@ class Session:
         """Gives up a revoked session once the work under its locks has ended, so that no holders overlap."""
 
         def has_stopped() -> bool:
-            # Closing a client releases its locks in any case.
+            # A client closes its sessions only after the work.
             return isinstance(self._closed, Closed) or not any(handle.work for handle in working)
 
         if await self._changes.until(has_stopped, max(lease.valid_until - clock.now(), 0)):

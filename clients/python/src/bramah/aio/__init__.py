@@ -6,13 +6,14 @@ The coroutines here only wait for the client's thread, which lets the blocking A
 from ._client import Client, Counter, connect
 from ._discovery import EphemeralFile, Registration, Registry
 from ._locks import Election, Leadership, Lock
-from ._recipes import Queue, Semaphore
+from ._recipes import Delivery, Queue, Semaphore, WorkQueue
 from ._resource import Opening
 from ._streams import Follower, Stream, Watch
 
 __all__ = [
     "Client",
     "Counter",
+    "Delivery",
     "Election",
     "EphemeralFile",
     "Follower",
@@ -25,5 +26,6 @@ __all__ = [
     "Semaphore",
     "Stream",
     "Watch",
+    "WorkQueue",
     "connect",
 ]

@@ -13,10 +13,12 @@ from .._core import watches
 from .._core.ephemeral import Keeper
 from .._core.feeds import EventFeed, SessionFeed, ValueFeed
 from .._core.lock import Acquisition, lock_request
+from .._core.once import NotDueError, Run
 from .._core.reads import list_directory, read_file
 from .._core.router import Router
 from .._core.runtime import Runtime
 from .._core.session import Session
+from .._core.work import Worker
 from .._observer import Observer
 from .._options import DEV_ADDRESSES, FilePath, Options, Tls, parse_addresses, tls_from_environment
 from .._proto import bramah_pb2 as pb
@@ -42,7 +44,7 @@ from .._values import (
 from ..errors import Closed, NotFound
 from ._discovery import EphemeralFile, Registry
 from ._locks import Election, Lock
-from ._recipes import Queue, Semaphore
+from ._recipes import Queue, Semaphore, WorkQueue
 from ._resource import opens
 from ._streams import Follower, Stream, Watch
 
@@ -247,14 +249,28 @@ class Client:
         """Acquires a lock, creating its file and parents if needed. Locks are fair, and not reentrant.
 
         Raises `LockHeld` after waiting `timeout` seconds for other holders; 0 does not wait, and None has
-        no limit. The calls that join the queue have the client's timeout. If the session expires, a waiter
-        gets `SessionExpired`, and a holder's lock stays unavailable for `lock_delay` seconds.
-        An `ephemeral` lock file disappears when nobody uses it. With `create=False`, a missing node raises
-        `NotFound`.
+        no limit. In an outage, it raises `Unavailable` after the same time, but at least 1 s. If the session
+        expires, a waiter gets `SessionExpired`, and a holder's lock stays unavailable for `lock_delay`
+        seconds. An `ephemeral` lock file disappears when nobody uses it, and so do the directories that were
+        created for it. With `create=False`, a missing node raises `NotFound`.
         """
         request = lock_request(path, lock_delay, create=create, ephemeral=ephemeral)
         core = Acquisition(self._router, request, timeout, shared=shared)
         return await Lock(self._runtime, core)._start("lock")
+
+    async def once_per(self, path: str, period: float, *, lock_delay: float = 0) -> Lock | None:
+        """Acquires the lock of a job, unless that has started in the present period, or is still running.
+
+        Run the job in the `with` block of the result. The start is recorded in the lock's file first, so a
+        job that fails is not repeated within its period. Periods are counted from 1970 in UTC, by the clock
+        of this machine.
+        """
+        try:
+            lock = await Lock(self._runtime, Run(self._router, path, period, lock_delay))._start("once_per")
+        except NotDueError:
+            return None
+        lock._is_loose = False  # A lock that is dropped must not keep all later runs from starting.
+        return lock
 
     async def check_sequencer(self, sequencer: Sequencer, *, timeout: float | None = None) -> None:
         """Raises `SequencerInvalid` unless the lock is still held under this sequencer."""
@@ -266,12 +282,19 @@ class Client:
         return Election(self._runtime, self._router, path, lock_delay)
 
     def semaphore(self, path: str, permits: int, *, lock_delay: float = 0) -> Semaphore:
-        """Returns the semaphore in the directory at `path`. All users must give the same 1 to 64 permits."""
+        """Returns the semaphore in the directory at `path`. All users give the same 1 to 10,000 permits."""
         return Semaphore(self, path, permits, lock_delay)
 
     def queue(self, path: str) -> Queue:
         """Returns the queue in the directory at `path`, which need not exist yet."""
         return Queue(self, path)
+
+    def work_queue(self, path: str, *, max_attempts: int = 5, lock_delay: float = 0) -> WorkQueue:
+        """Returns the work queue in the directory at `path`, which need not exist yet.
+
+        After `max_attempts` deliveries, the next worker moves an item to the queue's directory `failed`.
+        """
+        return WorkQueue(self, path, max_attempts, lock_delay)
 
     @opens
     async def watch(
@@ -325,10 +348,16 @@ class Client:
         """Ends all sessions with their locks and ephemeral files. Calls in flight raise `Closed`.
 
         This waits up to 2 s for the cell. A client that is still open at exit is closed then.
+
+        All locks are distrusted at once, but the sessions last until their `with` blocks, `protect` and the
+        work of `Election.run` have ended, and calls work until then. This waits for the locks of other
+        threads and tasks, up to the client's timeout. If the process exits first, the leases run out.
         """
         self._is_closed = True
         if self._existing:
-            await self._runtime.close()
+            router, caller = self._router, Worker.current()
+            router.work.begin_close(caller)
+            await self._runtime.close(lambda: router.await_work(caller))
 
     async def __aenter__(self) -> Self:
         return self

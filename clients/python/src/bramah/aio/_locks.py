@@ -57,11 +57,15 @@ class Lock(Managed):
 
     async def _start(self, operation: str) -> Self:
         await super()._start(operation)
+        if not self._core.adopt():
+            self._abandon()
+            raise Closed("the client is closed: connect again")
         self._is_loose = not (is_blocking() or is_entering.get())  # The blocking API decides this later.
         return self
 
     def __del__(self) -> None:
         """An exception from a signal handler can strike where no `try` statement covers the lock."""
+        self._core.disown()
         if not self._is_loose:
             self._runtime.post(self._core.stop)
         elif self.status is not LockStatus.LOST:
@@ -128,6 +132,7 @@ class Lock(Managed):
         """Runs `work` as a task. If the lock becomes untrusted, cancels it and raises `LockLost`.
 
         It ends only after the task has, however often it is cancelled. Only the asyncio API has this method.
+        Cancelling does not stop `asyncio.to_thread`, so lock such work in its thread, with the blocking API.
         """
         token = object()
         try:
@@ -166,7 +171,7 @@ class Lock(Managed):
         finally:
             self._abandon()
 
-    async def _stopped(self, wait: Callable[[], Awaitable[None]]) -> None:
+    async def _stopped(self, wait: Callable[[], Awaitable[object]]) -> None:
         await self._runtime.call("release", self._core.path, wait)
 
     async def __aenter__(self) -> Self:
@@ -230,6 +235,10 @@ class Election:
         self._path = path
         self._lock_delay = lock_delay
 
+    @property
+    def _is_closed(self) -> bool:
+        return self._router.work.is_closing or self._router.local.is_closed
+
     @opens
     async def campaign(self, value: bytes | str, *, timeout: float | None = None) -> Leadership:
         """Waits until this client leads, and publishes `value`. `timeout` is as for `Client.lock`."""
@@ -258,7 +267,7 @@ class Election:
                     return
                 await self._runtime.run(functools.partial(asyncio.sleep, backoff(failures, _LONGEST_PAUSE)))
         except Closed as error:
-            if isinstance(error, Forked) or not self._router.local.is_closed:
+            if isinstance(error, Forked) or not self._is_closed:
                 raise
 
     async def _lead_once(self, value: bytes | str, lead: Callable[[Leadership], Awaitable[object]]) -> bool:
@@ -270,7 +279,7 @@ class Election:
                 except _PASSING:
                     raise
                 except Exception as error:
-                    if self._router.local.is_closed or not await leadership._was_taken_away():
+                    if self._is_closed or not await leadership._was_taken_away():
                         raise
                     raise LockLost(
                         f"term {leadership.term} is over, and its work raised {error!r}"
@@ -278,7 +287,7 @@ class Election:
                 # The work may have returned because of a jeopardy that is over by now.
                 return leadership.held and not leadership._was_untrusted
         except _PASSING as error:
-            if not self._router.local.is_closed:
+            if not self._is_closed:
                 log.warning("campaigning for %s again: %s", self._path, error)
             return False
 

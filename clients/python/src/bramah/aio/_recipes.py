@@ -6,6 +6,7 @@ from .._core import queue
 from .._core.router import Router
 from .._core.runtime import Runtime
 from .._core.semaphore import MAX_PERMITS, Permit
+from .._core.work_queue import Claim
 from .._options import check_seconds
 from .._values import Item, to_bytes
 from ..errors import Error, InvalidArgument
@@ -65,7 +66,7 @@ class Queue:
 
         0 does not wait, and None has no limit. The wait for earlier consumers counts too, so the queue may
         have items although this raises `QueueEmpty`. While time is left, it goes on through outages and
-        expired sessions. Each call to the cell has the client's own timeout.
+        expired sessions.
 
         A cancellation leaves the item in its place, and so does an error without `may_have_been_done`. Once
         this has returned, the item is gone, even if the process dies before it has dealt with it.
@@ -80,3 +81,69 @@ class Queue:
             raise
         finally:
             runtime.post(taking.stop)
+
+
+class Delivery(Lock):
+    """An item of a `WorkQueue`, and the `Lock` by which this worker has it.
+
+    Its `with` block acknowledges the item at the end, or gives it back after an exception.
+    """
+
+    _core: Claim
+
+    @property
+    def item(self) -> Item:
+        """The item. Its number is the same in each attempt."""
+        return self._core.item
+
+    @property
+    def attempt(self) -> int:
+        """How often the item has been delivered, including this time."""
+        return self._core.attempt
+
+    async def ack(self, *, timeout: float | None = None) -> None:
+        """Removes the item from the queue. Raises `LockLost` if it was lost, and so is delivered again."""
+        if self._closed:
+            raise RuntimeError("this item has already been acknowledged or given back")
+        try:
+            await self._runtime.call("ack", self._core.path, lambda: self._core.remove(timeout))
+        finally:
+            self._abandon()
+
+    async def give_back(self, *, timeout: float | None = None) -> None:
+        """Lets the item be delivered again at once. It is the same as `release`."""
+        await self.release(timeout=timeout)
+
+    async def __aexit__(self, *exception: object) -> None:
+        if exception[1] is None and not self._closed:
+            await self.ack()
+        await super().__aexit__(*exception)
+
+
+class WorkQueue:
+    """A queue with acknowledgements. An item is delivered again if its worker gives it back or dies.
+
+    One worker at a time has an item. Workers do not wait for each other, so the order is only roughly kept.
+    """
+
+    def __init__(self, client: _Client, path: str, max_attempts: int, lock_delay: float) -> None:
+        if max_attempts < 1:
+            raise InvalidArgument(f"max_attempts is {max_attempts}; it must be at least 1")
+        self._client = client
+        self._path = path
+        self._max_attempts = max_attempts
+        self._lock_delay = check_seconds("lock_delay", lock_delay, 0, 60)
+
+    async def put(self, contents: bytes | str, *, timeout: float | None = None) -> int:
+        """Appends an item, and returns its number."""
+        return await Queue(self._client, self._path).put(contents, timeout=timeout)
+
+    @opens
+    async def take(self, *, timeout: float | None = None) -> Delivery:
+        """Takes an item that no other worker has. Raises `QueueEmpty` after waiting `timeout` for one.
+
+        While time is left, it goes on through outages and expired sessions. An error or a cancellation loses
+        no item, but may use up an attempt.
+        """
+        core = Claim(self._client._router, self._path, timeout, self._max_attempts, self._lock_delay)
+        return await Delivery(self._client._runtime, core)._start("take")

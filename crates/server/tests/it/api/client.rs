@@ -115,7 +115,11 @@ impl Api {
     }
 
     pub(crate) async fn events(&self, target: &str) -> Events {
-        let (head, stream) = in_time(self.begin(&format!("GET /v1/watch{target}"), &[])).await;
+        self.stream(&format!("GET /v1/watch{target}")).await
+    }
+
+    pub(crate) async fn stream(&self, request: &str) -> Events {
+        let (head, stream) = in_time(self.begin(request, &[])).await;
         assert!(head.contains("text/event-stream"), "{head}");
         Events(stream)
     }

@@ -138,3 +138,69 @@ async fn elections_are_those_of_the_client_library() {
     candidate.ask("DELETE /v1/elections/l").await.ok();
     assert_eq!(observing.await.expect("no panic").ok()["leader"], json!(null));
 }
+
+/// Guarantee S-10.
+#[tokio::test]
+async fn a_wait_keeps_no_other_lock_of_a_silent_client() {
+    let replica = alone().await;
+    let api = Api::of(&replica).await;
+    api.session().await.ask("POST /v1/locks/l").await.ok();
+    let silent = api.session_with("lease_ms=6000").await;
+    silent.ask("POST /v1/locks/first").await.ok();
+    silent.ask("POST /v1/locks/l?wait_ms=60000").await.fails(410, "session_expired");
+}
+
+#[tokio::test]
+async fn owners_exclude_each_other_and_hear_of_grants_and_losses() {
+    let replica = alone().await;
+    let api = Api::of(&replica).await;
+    let session = api.session().await;
+    let mut events = session.stream("GET /v1/session/events").await;
+    assert_eq!(events.next().await.event, "ready");
+    let held = session.ask("POST /v1/locks/l?owner=a").await.ok();
+    session.ask("POST /v1/locks/l?owner=gone").await.fails(409, "not free");
+    session.ask("POST /v1/locks/l?owner=b&keep_place=true").await.fails(409, "still waiting");
+    let claims = json!([
+        { "path": "/l", "owner": "a", "sequencer": held["sequencer"] },
+        { "path": "/l", "owner": "b", "sequencer": null },
+    ]);
+    assert_eq!(session.ask("POST /v1/session/keep-alive").await.ok()["claims"], claims);
+    assert_eq!(session.ask("DELETE /v1/locks/l").await.ok()["released"], false);
+    for (request, event) in [("DELETE /v1/locks/l?owner=a", "granted"), ("DELETE /v1/nodes/l", "lost")] {
+        if event == "lost" { &api } else { &session }.ask(request).await.ok();
+        let message = events.next().await;
+        assert_eq!((&*message.event, &message.data["owner"]), (event, &json!("b")));
+    }
+    // Only the owner that has lost the lock can confirm that.
+    session.ask("DELETE /v1/locks/l?owner=a").await.ok();
+    session.ask("POST /v1/locks/l?owner=c").await.fails(409, "lock_held");
+    session.ask("DELETE /v1/locks/l?owner=b").await.ok();
+    session.ask("POST /v1/locks/l?owner=c&wait_ms=20000").await.ok();
+    session.ask("DELETE /v1/session").await.ok();
+    while events.next().await.data["code"] != "session_expired" {}
+}
+
+/// Guarantee L-12.
+#[tokio::test]
+async fn http_and_the_libraries_share_the_permits_of_a_semaphore() {
+    let replica = alone().await;
+    let session = Api::of(&replica).await.session().await;
+    let client = Client::builder().addresses(session.address.to_string()).connect().await.unwrap();
+    let semaphore = client.semaphore("/l", 2).unwrap();
+    session.ask("POST /v1/locks/l?permits=2&owner=a").await.ok();
+    let permit = semaphore.acquire().await.unwrap();
+    assert!(semaphore.try_acquire().await.unwrap().is_none());
+    session.ask("POST /v1/locks/l?permits=2&owner=b").await.fails(409, "lock_held");
+    session.ask("POST /v1/locks/l?permits=3&owner=b").await.fails(400, "with 2 permits, not 3");
+    permit.release().await.unwrap();
+    session.ask("POST /v1/locks/l?permits=2&owner=b").await.ok();
+}
+
+/// Guarantee S-9.
+#[tokio::test]
+async fn a_request_for_another_cell_is_refused_as_temporary() {
+    let replica = alone().await;
+    let api = Api::of(&replica).await;
+    assert_eq!(api.with("Bramah-Cell: test").ask("POST /v1/sessions").await.ok()["cell"], "test");
+    api.with("Bramah-Cell: prod").ask("POST /v1/sessions").await.fails(503, "not to prod");
+}
