@@ -63,8 +63,8 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --quick         without Kubernetes and Patroni, and with fewer random calls
                          --program PATH  test an existing program, instead of building one
                          --on-etcd       test etcd instead, to see whether a failure is Bramah's
-  clients              lint and test the Go and Python clients, and run the scenarios for all three clients
-                         --only PREFIX   go, python, scenarios, or a name in the summary; may be repeated
+  clients              lint and test the Go, Python and Java clients, and run the scenarios for all clients
+                         --only PREFIX   go, python, java, scenarios, or a name in the summary; may be repeated
                          --only install  install the committed clients from a git URL, and run their examples
                          --only quiet    idle clients hold locks for a minute, while their sessions move between replicas
                          --condition NAME  only the tests, on a cell that is new, restored (the default), upgraded, distant,

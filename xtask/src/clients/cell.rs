@@ -77,6 +77,10 @@ impl<'a> Cell<'a> {
         Ok(())
     }
 
+    pub(super) fn restart(&self, replica: usize) -> Result<()> {
+        self.cell.cluster().restart(replica)
+    }
+
     pub(super) fn restart_killed(&self) -> Result<()> {
         self.cell.cluster().revive()
     }

@@ -1,4 +1,4 @@
-//! What the checks of the Go and Python clients share.
+//! What the checks of the Go, Python and Java clients share.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -19,7 +19,8 @@ use crate::test_cell::certificates::{CA, USER};
 #[derive(Clone, Default)]
 pub(super) struct Client {
     pub(super) language: &'static str,
-    pub(super) has_cache: bool,
+    /// The scenarios of features that it does not have.
+    pub(super) lacks: &'static [&'static str],
     pub(super) bug: Option<Bug>,
     pub(super) command: Vec<PathBuf>,
     pub(super) variables: Vec<(&'static str, PathBuf)>,

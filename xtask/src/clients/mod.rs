@@ -1,13 +1,15 @@
-//! `cargo xtask clients`: checks the Go and Python clients, and runs the scenarios that all three clients must pass.
+//! `cargo xtask clients`: checks the Go, Python and Java clients, and runs the scenarios that all clients must pass.
 
 mod checks;
 mod go;
 mod python;
+mod java;
 mod cell;
 mod driver;
 mod rendezvous;
 mod participant;
 mod scenarios;
+mod services;
 mod runner;
 mod quiet;
 
@@ -43,6 +45,9 @@ pub(crate) const ANALYSIS: Suite = Suite { name: "go-analysis", checks: go::anal
 pub(crate) const OWN_TESTS: &[Suite] =
     &[Suite { name: "go-tests", checks: go::test }, Suite { name: "python-tests", checks: python::test }];
 
+pub(crate) const JAVA_TESTS: Suite = Suite { name: "java-tests", checks: java::test };
+pub(crate) const JAVA_SCENARIOS: Suite = Suite { name: "java-scenarios", checks: runner::run_with_java };
+
 /// This waits for a minute, so it runs only on request.
 const QUIET: Suite = Suite { name: "quiet-locks", checks: quiet::run };
 
@@ -50,11 +55,12 @@ const QUIET: Suite = Suite { name: "quiet-locks", checks: quiet::run };
 pub(crate) const INSTALLS: &[Suite] = &[
     Suite { name: "install-go", checks: go::install },
     Suite { name: "install-python", checks: python::install },
+    Suite { name: "install-java", checks: java::install },
 ];
 
 /// The suites that can run on a cell in any condition.
 pub(crate) fn with_conditions() -> impl Iterator<Item = &'static Suite> {
-    OWN_TESTS.iter().chain([&SCENARIOS, &QUIET])
+    OWN_TESTS.iter().chain([&SCENARIOS, &JAVA_SCENARIOS, &QUIET])
 }
 
 impl Suite {
@@ -88,7 +94,11 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         }
     }
     if suites.is_empty() {
-        suites.extend(LINTS.iter().chain([&ANALYSIS]).chain(OWN_TESTS).chain([&SCENARIOS]));
+        suites.extend(LINTS.iter().chain([&ANALYSIS]).chain(OWN_TESTS).chain([
+            &JAVA_TESTS,
+            &SCENARIOS,
+            &JAVA_SCENARIOS,
+        ]));
     }
     if conditions.is_empty() {
         conditions.push(Condition::USUAL);
@@ -103,7 +113,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
     let store = suite::bramah(&root, program)?;
-    if suites.iter().any(|suite| [SCENARIOS.name, QUIET.name].contains(&suite.name)) {
+    if suites.iter().any(|suite| [SCENARIOS.name, JAVA_SCENARIOS.name, QUIET.name].contains(&suite.name)) {
         shared_build::build(&root, &["build", "--package", "bramah-client", "--example", RUST_DRIVER])?;
     }
     let mut results = Vec::new();
@@ -119,7 +129,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
 }
 
 fn starting_with(prefix: &str) -> Result<Vec<&'static Suite>> {
-    let all = || LINTS.iter().chain([&ANALYSIS]).chain(with_conditions()).chain(INSTALLS);
+    let all = || LINTS.iter().chain([&ANALYSIS, &JAVA_TESTS]).chain(with_conditions()).chain(INSTALLS);
     let found = Vec::from_iter(all().filter(|suite| suite.name.starts_with(prefix)));
     let names = Vec::from_iter(all().map(|suite| suite.name)).join(", ");
     ensure!(!found.is_empty(), "no suite begins with {prefix:?}: use one of {names}");

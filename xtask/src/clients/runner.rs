@@ -3,14 +3,15 @@
 use std::thread;
 use std::time::Instant;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 
 use super::cell::Cell;
 use super::driver::Client;
 use super::participant::{Participant, Violation};
 use super::rendezvous::Rendezvous;
 use super::scenarios::{self, Scenario};
-use super::{go, python};
+use super::{go, java, python, services};
+use crate::suite::condition::Condition;
 use crate::suite::setting::Setting;
 use crate::suite::tally::{Missing, Tally};
 use crate::workspace;
@@ -36,10 +37,33 @@ pub(super) fn clients(setting: &Setting, tally: &mut Tally) -> Result<Vec<Client
 
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let clients = clients(setting, tally)?;
+    judge_all(&Cell::start(setting)?, &[], &clients, tally)
+}
+
+/// The scenarios that Java can run, together with the other languages. A JVM starts too slowly for the quick tests.
+pub(super) fn run_with_java(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let is_served = !matches!(setting.condition, Condition::Proxied | Condition::Mounted);
+    ensure!(
+        is_served,
+        Missing("a cell proxy has no HTTP API, and the Java client follows no mounts".to_owned())
+    );
+    let lacks = &[scenarios::CACHE, "expiry", "semaphore", "queue", "work-queue", "periods"];
+    let mut all =
+        vec![Client { language: "java", lacks, command: java::driver(setting)?, ..Client::default() }];
+    all.extend(clients(setting, tally)?.into_iter().filter(|client| client.bug.is_none()));
     let cell = Cell::start(setting)?;
-    for (name, scenario) in scenarios::ALL {
+    let sections = services::run(&cell, &all);
+    tally
+        .notes
+        .extend(sections.iter().map(|count| format!("the services ran {count} sections under their lock")));
+    tally.check("services", sections.map(drop));
+    judge_all(&cell, lacks, &all, tally)
+}
+
+fn judge_all(cell: &Cell<'_>, except: &[&str], clients: &[Client], tally: &mut Tally) -> Result<()> {
+    for (name, scenario) in scenarios::ALL.into_iter().filter(|(name, _)| !except.contains(name)) {
         let began = Instant::now();
-        judge(&cell, name, scenario, &clients, tally)?;
+        judge(cell, name, scenario, clients, tally)?;
         println!("{:>6.1} s  {name}", began.elapsed().as_secs_f64());
     }
     Ok(())
@@ -47,7 +71,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
 
 fn rust_clients(setting: &Setting) -> Result<Vec<Client>> {
     let command = vec![workspace::target(&setting.root)?.join("debug/examples").join(RUST_DRIVER)];
-    let rust = Client { language: "rust", has_cache: true, command, ..Client::default() };
+    let rust = Client { language: "rust", command, ..Client::default() };
     Ok(vec![rust.with_bug("frozen-cache-clock", scenarios::CACHE), rust])
 }
 
@@ -55,7 +79,7 @@ fn go_clients(setting: &Setting) -> Result<Vec<Client>> {
     let built_with = |tags| {
         let variables = vec![("GORACE", go::GORACE.into())];
         let command = vec![go::driver(setting, tags)?];
-        anyhow::Ok(Client { language: "go", has_cache: true, bug: None, command, variables })
+        anyhow::Ok(Client { language: "go", lacks: &[], bug: None, command, variables })
     };
     Ok(vec![built_with("")?, built_with("planted")?.with_bug("renumber", "counters")])
 }
@@ -64,7 +88,7 @@ fn python_clients(setting: &Setting) -> Result<Vec<Client>> {
     let package = python::package(setting);
     let command = vec![python::interpreter(setting)?, package.join("tests/driver.py")];
     let variables = vec![("PYTHONPATH", package.join("src"))];
-    let python = Client { language: "python", has_cache: false, bug: None, command, variables };
+    let python = Client { language: "python", lacks: &[scenarios::CACHE], bug: None, command, variables };
     Ok(vec![python.with_bug("endless-lease", "locks"), python.with_bug("watch-from-now", "watches"), python])
 }
 
@@ -75,9 +99,8 @@ fn judge(
     clients: &[Client],
     tally: &mut Tally,
 ) -> Result<()> {
-    let takes_part = |client: &&Client| {
-        client.bug.is_none_or(|bug| bug.scenario == name) && (client.has_cache || name != scenarios::CACHE)
-    };
+    let takes_part =
+        |client: &&Client| client.bug.is_none_or(|bug| bug.scenario == name) && !client.lacks.contains(&name);
     let correct = Vec::from_iter(clients.iter().filter(|client| client.bug.is_none()));
     let mut undecided = Vec::from_iter(clients.iter().filter(takes_part));
     for round in 1..=ROUNDS {

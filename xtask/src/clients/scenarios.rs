@@ -16,7 +16,7 @@ pub(super) type Scenario = fn(&Participant<'_>) -> Result<()>;
 /// The scenario that only clients with a cache take part in.
 pub(super) const CACHE: &str = "cache";
 
-pub(super) const ALL: [(&str, Scenario); 11] = [
+pub(super) const ALL: [(&str, Scenario); 13] = [
     ("counters", counters),
     ("locks", locks),
     (CACHE, cache),
@@ -26,6 +26,8 @@ pub(super) const ALL: [(&str, Scenario); 11] = [
     ("elections", elections),
     ("semaphore", semaphore),
     ("queue", queue),
+    ("work-queue", work_queue),
+    ("periods", periods),
     ("registry", registry),
     ("certificates", certificates),
 ];
@@ -260,6 +262,49 @@ fn queue(me: &Participant<'_>) -> Result<()> {
     expect("the awaited item", &driver.success()?["value"], "late")?;
     me.wait_for_all()?;
     expect("the items that are left", &me.cell.get(&format!("nodes{path}/items"))?["children"], 0)?;
+    driver.close().and(rival.close())
+}
+
+fn work_queue(me: &Participant<'_>) -> Result<()> {
+    let (driver, rival, path) = (me.connect()?, me.connect_rival()?, me.path("queue"));
+    let put = |value| driver.call(json!({ "op": "put", "path": path, "value": value }));
+    let claim = json!({ "op": "claim", "path": path, "count": 3 });
+    let delivers = |reply: Value, value, attempt| {
+        expect("the item", &reply, json!({ "attempt": attempt, "value": value }))
+    };
+    put("poison").and(put("fine"))?;
+    delivers(driver.call(claim.clone())?, "poison", 1)?;
+    delivers(rival.call(claim.clone())?, "fine", 1)?;
+    rival.call(json!({ "op": "ack" }))?;
+    rival.send(claim.clone())?;
+    driver.call(json!({ "op": "give_back" }))?;
+    delivers(rival.success()?, "poison", 2)?;
+    driver.send(claim.clone())?;
+    rival.close()?;
+    delivers(driver.success()?, "poison", 3)?;
+    driver.call(json!({ "op": "give_back" }))?;
+    within(PATIENCE, || {
+        let children = me.cell.get(&format!("nodes{path}"))?["children"].take();
+        expect("the nodes beside the claims", &children, ["last", "items", "attempts"].len())
+    })?;
+    put("last")?;
+    delivers(driver.call(claim)?, "last", 1)?;
+    driver.call(json!({ "op": "ack" }))?;
+    for (directory, count) in [("failed", 1), ("items", 0), ("attempts", 0)] {
+        expect(directory, &me.cell.get(&format!("nodes{path}/{directory}"))?["children"], count)?;
+    }
+    driver.close()
+}
+
+fn periods(me: &Participant<'_>) -> Result<()> {
+    // The second period of this length lasts from 2017 to 2065.
+    let start = json!({ "op": "once_per", "path": me.path("job"), "count": 1_500_000_000 });
+    let (driver, rival) = (me.connect()?, me.connect_rival()?);
+    expect("a new job starts", &driver.call(start.clone())?["started"], true)?;
+    expect("it starts again", &rival.call(start.clone())?["started"], false)?;
+    me.cell.set(&[me.path("job")], "started 1499999999999\n")?;
+    driver.send(start.clone()).and(rival.send(start))?;
+    expect("exactly one starts in the next period", &json!(driver.success()? != rival.success()?), true)?;
     driver.close().and(rival.close())
 }
 

@@ -225,6 +225,8 @@ impl Built<'_> {
             Ok(Outcome { passed, failures, ..Outcome::default() })
         }));
         queues.real_time.extend(clients::OWN_TESTS.iter().filter_map(|suite| self.in_usual_condition(suite)));
+        queues.real_time.extend(self.in_usual_condition(&clients::JAVA_SCENARIOS));
+        queues.real_time.push(self.client_step(&clients::JAVA_TESTS, Condition::USUAL));
         queues.real_time.extend([
             match dashboard::has_browser() {
                 true => self.dashboard_step("browser", dashboard::IN_BROWSER),

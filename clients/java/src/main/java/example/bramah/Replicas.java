@@ -1,0 +1,179 @@
+package example.bramah;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.IOException;
+import java.lang.System.Logger.Level;
+import java.net.ConnectException;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpConnectTimeoutException;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.security.GeneralSecurityException;
+import java.time.Duration;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import java.util.stream.Stream;
+
+/** Sends requests to one replica until that fails, and then to the next. */
+final class Replicas {
+    /** How long the first attempt of a call may take. Each round through the addresses adds as much. */
+    static final double ATTEMPT = 2500;
+
+    private final Settings settings;
+    private volatile List<String> addresses;
+    private String current;
+    private HttpClient http;
+    private List<Long> filesVersion;
+    /** Once it is known, replicas of other cells refuse this client. */
+    volatile String cell;
+
+    Replicas(Settings settings) {
+        this.settings = settings;
+        addresses = settings.addresses();
+        cell = settings.cell();
+        current = addresses.get(ThreadLocalRandom.current().nextInt(addresses.size()));
+        http();
+    }
+
+    synchronized String current() {
+        return current;
+    }
+
+    synchronized void leave(String address) {
+        if (current.equals(address)) {
+            current = addresses.get((addresses.indexOf(address) + 1) % addresses.size());
+        }
+    }
+
+    /** Adds the addresses of the members to the given ones. A failure changes nothing. */
+    CompletableFuture<?> learnMembers() {
+        if (settings.fixedAddresses()) {
+            return CompletableFuture.completedFuture(null);
+        }
+        return send(current(), new Request("GET", "members"), Threads.now() + ATTEMPT)
+                .thenAccept(this::learn)
+                .exceptionally(ignored -> null);
+    }
+
+    private synchronized void learn(HttpResponse<byte[]> members) {
+        var learnt = json(members).get("members").items().stream()
+                .map(it -> it.get("client_address").text());
+        addresses = Stream.concat(settings.addresses().stream(), learnt.filter(Settings::isAddress))
+                .distinct()
+                .toList();
+    }
+
+    /** HTTP/1.1 closes the connection of a request that is given up, so no later one waits on a dead connection. */
+    private synchronized HttpClient http() {
+        List<Long> version = settings.files().version();
+        if (!version.equals(filesVersion)) {
+            filesVersion = version;
+            try {
+                var builder = HttpClient.newBuilder()
+                        .version(HttpClient.Version.HTTP_1_1)
+                        .proxy(HttpClient.Builder.NO_PROXY);
+                http = builder.sslContext(settings.sslContext())
+                        .connectTimeout(Duration.ofSeconds(5))
+                        .build();
+            } catch (IOException | GeneralSecurityException | IllegalArgumentException error) {
+                if (http == null) {
+                    throw new IllegalArgumentException("cannot use the files for TLS: " + error, error);
+                }
+                Threads.LOG.log(Level.WARNING, "cannot use the new files for TLS; keeping the previous ones", error);
+            }
+        }
+        return http;
+    }
+
+    <T> CompletableFuture<HttpResponse<T>> begin(
+            String address, Request request, long timeout, HttpResponse.BodyHandler<T> handler) {
+        var builder = HttpRequest.newBuilder(
+                URI.create((settings.tls() ? "https://" : "http://") + address + request.target));
+        builder.method(request.method, HttpRequest.BodyPublishers.ofByteArray(request.body));
+        // The cell's own error should arrive in time, because it may say that nothing was done.
+        builder.header("Bramah-Timeout", Long.toString(timeout - timeout / 5));
+        request.headers.forEach(builder::header);
+        Optional.ofNullable(cell).ifPresent(name -> builder.header("Bramah-Cell", name));
+        try {
+            Optional.ofNullable(settings.token().call())
+                    .ifPresent(it -> builder.header("Authorization", "Bearer " + it));
+        } catch (Exception error) {
+            // The message of a refused header would show the token.
+            String why = error instanceof IOException ? error.toString() : "it must be one line of ASCII";
+            return CompletableFuture.failedFuture(
+                    new BramahException("unauthenticated", "cannot use the token: " + why, false));
+        }
+        return http().sendAsync(builder.build(), handler);
+    }
+
+    /** One attempt. {@link #failure} explains why it has failed. */
+    CompletableFuture<HttpResponse<byte[]>> send(String address, Request request, double deadline) {
+        long timeout = Threads.left(deadline);
+        var exchange = begin(address, request, timeout, HttpResponse.BodyHandlers.ofByteArray());
+        var limited = exchange.thenApply(Replicas::successful).orTimeout(timeout, TimeUnit.MILLISECONDS);
+        return limited.whenComplete((response, error) -> {
+            if (!exchange.isDone()) {
+                exchange.cancel(true);
+            }
+        });
+    }
+
+    private static HttpResponse<byte[]> successful(HttpResponse<byte[]> response) {
+        if (response.statusCode() != 200) {
+            throw BramahException.of(response.statusCode(), new String(response.body(), UTF_8));
+        }
+        return response;
+    }
+
+    static BramahException failure(Throwable error) {
+        if (error instanceof CompletionException || error instanceof ExecutionException) {
+            return failure(error.getCause());
+        }
+        String why = error instanceof TimeoutException ? "the cell has not answered in time" : error.toString();
+        boolean unsent = error instanceof ConnectException || error instanceof HttpConnectTimeoutException;
+        return error instanceof BramahException known ? known : new BramahException("unavailable", why, !unsent);
+    }
+
+    /** Repeats a request after temporary failures, until the deadline. It must be safe to repeat. */
+    HttpResponse<byte[]> call(Request request, double deadline) throws InterruptedException {
+        var problems = new LinkedHashMap<String, String>();
+        boolean uncertain = false;
+        for (int failures = 0; ; failures++) {
+            String address = current();
+            int round = failures / addresses.size();
+            try {
+                return send(address, request, Math.min(deadline, Threads.now() + ATTEMPT * Math.min(1 + round, 4)))
+                        .get();
+            } catch (ExecutionException error) {
+                BramahException failure = failure(error);
+                uncertain |= failure.mayHaveBeenDone() && !request.method.equals("GET");
+                if (!failure.isTemporary()) {
+                    // These two say nothing about earlier attempts. Any other refusal is the answer to all of them.
+                    boolean hides = uncertain && failure.is("unauthenticated", "no_space");
+                    throw new BramahException(
+                            failure.code(), failure.reason, failure.getMessage(), hides || failure.mayHaveBeenDone());
+                }
+                problems.put(address, failure.getMessage());
+                leave(address);
+                Threads.backOff(round);
+                if (Threads.now() >= deadline) {
+                    throw new BramahException(
+                            "unavailable", "no replica has served the call in time: " + problems, uncertain);
+                }
+            }
+        }
+    }
+
+    static Json json(HttpResponse<byte[]> response) {
+        return Json.parse(new String(response.body(), UTF_8));
+    }
+}

@@ -1,0 +1,52 @@
+package example.bramah;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.net.URLEncoder;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.UUID;
+
+/** A request of the HTTP API, which can be sent to any replica. */
+final class Request {
+    final String method;
+    final Map<String, String> headers = new HashMap<>();
+    String target;
+    byte[] body = {};
+
+    Request(String method, String route) {
+        this.method = method;
+        target = "/v1/" + route;
+    }
+
+    Request(String method, String route, String path) {
+        this(method, route + encode(path).replace("%2F", "/"));
+        if (!path.startsWith("/")) {
+            throw new IllegalArgumentException("the path \"" + path + "\" must begin with /");
+        }
+    }
+
+    private static String encode(String text) {
+        return URLEncoder.encode(text, UTF_8).replace("+", "%20");
+    }
+
+    Request with(String name, Object value) {
+        target += (target.contains("?") ? "&" : "?") + name + "=" + encode(value.toString());
+        return this;
+    }
+
+    Request header(String name, Object value) {
+        headers.put(name, value.toString());
+        return this;
+    }
+
+    Request body(byte[] bytes) {
+        body = bytes;
+        return this;
+    }
+
+    /** Makes a write take effect once, however often it is sent. */
+    Request once() {
+        return header("Idempotency-Key", UUID.randomUUID());
+    }
+}
