@@ -45,6 +45,8 @@ struct Routes {
     table: Arc<Table>,
     active: Vec<Arc<ActiveRoute>>,
     directories: Directories,
+    /// Kept apart, so that the maintenance need not visit every route.
+    limiters: Vec<Arc<Limiter>>,
 }
 
 #[derive(Debug)]
@@ -143,7 +145,9 @@ impl Router {
             let earlier = earlier.get(&route.name).copied();
             Arc::new(ActiveRoute { approver, ..self.activate(route, earlier, &mut directory) })
         });
-        Routes { table: Arc::clone(table), active: active.collect(), directories }
+        let active: Vec<_> = active.collect();
+        let limiters = active.iter().filter_map(|route| route.limiter.clone()).collect();
+        Routes { table: Arc::clone(table), active, directories, limiters }
     }
 
     /// Its counters and limits continue those of the `earlier` route with its name.
@@ -200,11 +204,7 @@ impl Router {
     pub(crate) fn maintain(&self) {
         let routes = self.routes.load_full();
         routes.directories.values().for_each(|directory| directory.maintain());
-        routes
-            .active
-            .iter()
-            .flat_map(|route| &route.limiter)
-            .for_each(|limiter| limiter.maintain(self.shared.clock.now()));
+        routes.limiters.iter().for_each(|limiter| limiter.maintain(self.shared.clock.now()));
     }
 
     pub(crate) fn for_each_directory(&self, visit: impl FnMut(&Arc<Directory>)) {
