@@ -202,7 +202,8 @@ impl Handle {
             return Err(Error::DeadlineExceeded { message, may_have_been_done: true });
         }
         match self.lock_state.check() {
-            Err(Error::Poisoned { .. }) | Ok(()) => Ok(()),
+            // A closing client has waited for this release, and now ends the session.
+            Err(Error::Poisoned { .. } | Error::Closed { .. }) | Ok(()) => Ok(()),
             ended => ended,
         }
     }
