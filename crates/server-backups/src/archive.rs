@@ -54,7 +54,7 @@ pub(crate) async fn until_continued(cell: &Cell, target: &BackupTarget, reports:
     }
 }
 
-async fn check_continued(cell: &Cell, target: &BackupTarget) -> io::Result<()> {
+pub(crate) async fn check_continued(cell: &Cell, target: &BackupTarget) -> io::Result<()> {
     let archive = StoredBackup::of(cell.backup().header()).archive();
     let Some(newest) = newest_segment(cell, target, &archive).await? else { return Ok(()) };
     let applied = cell.read_barrier(Instant::now() + INTERVAL).await.map_err(io::Error::other)?;

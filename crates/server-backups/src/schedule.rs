@@ -16,7 +16,7 @@ use futures_util::{FutureExt, TryStreamExt, stream};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::archive::{Archiver, until_continued};
+use crate::archive::{Archiver, check_continued, until_continued};
 use crate::merge::HOUR_MS;
 use crate::name::{RESTORED_REVISION, StoredBackup, StoredSegment};
 use crate::target::BackupTarget;
@@ -90,16 +90,16 @@ async fn archive_rest(cell: Cell, schedule: BackupSchedule, clock: WallClock) {
     if start.index.is_none_or(|index| index <= progress.archived_index) {
         return;
     }
-    // Only a leader that has archived something has checked that the cell continues its archive.
-    let flushed = match progress.archived_ms {
-        0 => Err(io::Error::other("the archive has not worked since this replica started")),
-        _ => {
-            Archiver { cell: &cell, target: &schedule.target, reports, clock: &clock, start, resumed }
-                .flush()
-                .await
+    let flush = async {
+        // A leader that has archived something has checked this already.
+        if progress.archived_ms == 0 {
+            check_continued(&cell, &schedule.target).await?;
         }
+        Archiver { cell: &cell, target: &schedule.target, reports, clock: &clock, start, resumed }
+            .flush()
+            .await
     };
-    if let Err(error) = flushed {
+    if let Err(error) = flush.await {
         tracing::warn!(%error, "the last changes are not in the archive, so a restore would lack them");
     }
 }
