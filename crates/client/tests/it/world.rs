@@ -365,6 +365,11 @@ impl World {
                 Outcome::Sequencer(v1::Sequencer { path, instance, generation, shared })
             }
             Some(v1::read_on_handle::Verb::Sequencer(_)) => refused(Code::LockNotHeld, "it holds nothing"),
+            Some(v1::read_on_handle::Verb::Permit(_)) => {
+                let file = |number: &u32| self.nodes.get(&format!("{}/{number}", handle.path));
+                let number = (0..).find(|number| file(number).is_none_or(|file| file.holders.is_empty()));
+                Outcome::Permit(v1::FreePermit { number })
+            }
             other => panic!("the fake cell has no {other:?}"),
         }
     }
