@@ -4,6 +4,7 @@ import asyncio
 import sys
 import threading
 import time
+import weakref
 from math import inf
 from typing import NamedTuple
 
@@ -14,18 +15,23 @@ exiting_threads: set[int] = set()
 
 class Worker(NamedTuple):
     thread: int
-    task: "asyncio.Task[object] | None"
+    # The exception of a task that has failed must not keep its locks from being dropped.
+    task: "weakref.ref[asyncio.Task[object]] | None"
 
     @classmethod
     def current(cls) -> "Worker":
         try:
-            return cls(threading.get_ident(), asyncio.current_task())
+            task = asyncio.current_task()
         except RuntimeError:
-            return cls(threading.get_ident(), None)
+            task = None
+        return cls(threading.get_ident(), weakref.ref(task) if task else None)
 
     @property
     def is_alive(self) -> bool:
-        return not self.task.done() if self.task else self.thread in sys._current_frames()
+        if self.task is None:
+            return self.thread in sys._current_frames()
+        task = self.task()
+        return task is not None and not task.done()
 
 
 class Work:
