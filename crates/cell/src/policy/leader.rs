@@ -14,7 +14,7 @@ use super::cause::{Ailment, Doubt, Motive, NoLeader};
 use super::damper::{Concern, Damper};
 use super::fitness::{self, Fitness, Voter, is_much_nearer, patience, syncs_much_faster};
 use super::limits::{
-    COMMIT_LIMIT, LONGEST_SYNC, PRIORITY_MARGIN, PROBATION, REPORT_AGE, STARVATION_LIMIT, SYNCS,
+    COMMIT_LIMIT, HANG, LONGEST_SYNC, PRIORITY_MARGIN, PROBATION, REPORT_AGE, STARVATION_LIMIT, SYNCS,
 };
 use super::verdict::{Action, PassedOver, Stance};
 use super::view::{Peer, View};
@@ -171,7 +171,10 @@ impl Round<'_> {
                 Ailment::SlowDisk { sync, .. } => syncs_much_faster(Some(peer), sync),
                 Ailment::FullDisk { .. } | Ailment::Memory { .. } => true,
             };
-            is_current(peer) && fitness.is_sound() && !peer.condition.disk_was_slow && is_faster
+            // A disk that hangs is worse than any that does not. One that hung with it would have said so by now.
+            let outlasts = peer.condition_age.is_some_and(|age| self.view.disk.wait > age + HANG * 2);
+            outlasts && fitness.can_commit()
+                || is_current(peer) && fitness.is_sound() && !peer.condition.disk_was_slow && is_faster
         });
         let is_better = |id| better.clone().any(|it| it.peer.id == id);
         let successor =
