@@ -2,14 +2,14 @@
 
 use std::borrow::Cow;
 
-use percent_encoding::percent_decode_str;
+use percent_encoding::percent_decode;
 
 /// The decoded segments between literal slashes, each with the position of its end. Empty ones are left out.
 pub(crate) fn segments(path: &str) -> impl Iterator<Item = (Cow<'_, [u8]>, usize)> {
     let mut end = 0;
-    path.split('/').filter_map(move |segment| {
+    path.as_bytes().split(|byte| *byte == b'/').filter_map(move |segment| {
         end += segment.len() + 1;
-        (!segment.is_empty()).then(|| (percent_decode_str(segment).into(), end - 1))
+        (!segment.is_empty()).then(|| (percent_decode(segment).into(), end - 1))
     })
 }
 

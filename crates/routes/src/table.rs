@@ -19,6 +19,7 @@ pub struct Table {
     hosts: HashMap<Box<str>, Prefixes>,
     /// The table has one route, which gets all requests, however their paths are spelt.
     takes_all: bool,
+    has_wildcards: bool,
     /// The TCP routes, by name.
     tcp: HashMap<Arc<str>, usize>,
     pub(crate) error_pages: Arc<ErrorPages>,
@@ -101,6 +102,7 @@ impl Table {
             self.tcp.insert(Arc::clone(&route.name), index);
         }
         for host in &route.hosts {
+            self.has_wildcards |= host.starts_with('*');
             let mut at = self.hosts.entry(host.trim_start_matches('*').into()).or_default();
             for (segment, _) in segments(&route.path) {
                 at = at.below.entry(segment.into()).or_default();
@@ -153,7 +155,9 @@ impl Table {
 
     /// The routes that may apply to a host, the most specific first.
     fn candidates<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a Prefixes> {
-        let wildcards = host.match_indices('.').map(|(at, _)| &host[at..]);
+        let searched = if self.has_wildcards { host } else { "" };
+        let wildcards =
+            (0..).zip(searched.bytes()).filter(|(_, byte)| *byte == b'.').map(|(at, _)| &host[at..]);
         [host].into_iter().chain(wildcards).chain([""]).filter_map(|candidate| self.hosts.get(candidate))
     }
 
