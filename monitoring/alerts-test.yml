@@ -74,6 +74,10 @@ tests:
         values: '1+0x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="panic"}'
         values: '1+0x60'
+      - series: 'bramah_warnings{job="bramah", instance="a", about="members"}'
+        values: '1+0x60'
+      - series: 'bramah_replacements_total{job="bramah", instance="a"}'
+        values: '0+0x40 1+0x20'
       - series: 'bramah_repairs_total{job="bramah", instance="a"}'
         values: '3+0x10 4+0x10 5+0x40'
       - series: 'bramah_backup_interval_seconds{job="bramah", instance="a"}'
@@ -135,6 +139,10 @@ tests:
           - labels: '{alertname="BramahTaskPanicked"}'
             value: 1
           - labels: '{alertname="BramahRepeatedRepairs"}'
+            value: 1
+          - labels: '{alertname="BramahMembersNeedAttention"}'
+            value: 1
+          - labels: '{alertname="BramahVoterReplaced"}'
             value: 1
           - labels: '{alertname="BramahAuditLogIncomplete"}'
             value: 1

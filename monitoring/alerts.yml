@@ -250,6 +250,23 @@ groups:
           summary: "{{ $labels.instance }} has repaired its data folder {{ $value }} times in a day"
           runbook: docs/monitoring.md#bramahrepeatedrepairs
 
+      - alert: BramahMembersNeedAttention
+        expr: bramah_warnings{about="members"} > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} reports a missing vote, a missing or unusable spare, or a clone"
+          runbook: docs/monitoring.md#bramahmembersneedattention
+
+      - alert: BramahVoterReplaced
+        expr: max by (job, cell) (bramah_replacements_total) > max by (job, cell) (bramah_replacements_total offset 30m)
+        labels:
+          severity: warning
+        annotations:
+          summary: "A spare has replaced a dead voter of {{ $labels.job }}"
+          runbook: docs/monitoring.md#bramahvoterreplaced
+
       - alert: BramahAuditLogIncomplete
         expr: bramah_warnings{about="audit_log"} > 0
         labels:

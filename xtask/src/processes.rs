@@ -117,7 +117,7 @@ impl Process {
     }
 
     /// Lets it continue after [`Process::suspend`].
-    pub(crate) fn resume(&self) -> Result<()> {
+    pub fn resume(&self) -> Result<()> {
         let pid = Pid::from_child(&lock(&self.child));
         kill_process_group(pid, Signal::CONT).context("cannot resume the process")
     }

@@ -345,6 +345,11 @@ impl Cell {
         self.inner.replica.network.links.local.gossip.namesake()
     }
 
+    /// That another process runs on a copy of this replica's data folder, if one has called in the last seconds.
+    pub(crate) fn copy(&self) -> Option<String> {
+        self.inner.participation.copy()
+    }
+
     /// Runs a task that is essential to the replica. If the task panics, the replica [fails](Cell::failed)
     /// and reports the task's name.
     pub fn supervise<T: Future<Output = ()>>(

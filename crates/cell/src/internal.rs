@@ -14,7 +14,7 @@ use crate::consensus::ReplicaId;
 use crate::error::{ProposeError, StartError};
 pub use crate::leader::while_leading;
 pub use crate::memory::{Gauge, MemoryUse};
-pub use crate::policy::{Hindrance, Serving};
+pub use crate::policy::{Countdown, Harm, Hindrance, Outlook, Serving};
 use crate::requests::Requests;
 pub use crate::requests::{Respond, Responses};
 use crate::spans::SpanRecorder;
@@ -89,6 +89,21 @@ pub async fn revoke(cell: &Cell, session: SessionId, deadline: Instant) -> Resul
 /// As [`Cell::propose`].
 pub async fn make_spare(cell: &Cell, replica: ReplicaId, deadline: Instant) -> Result<Outcome, ProposeError> {
     propose_tagged(cell, &SetSpare { replica, role: Some(Standby::Spare) }, deadline).await
+}
+
+/// The policy's latest decision about spares. Only that of the leader has a countdown.
+pub fn outlook(cell: &Cell) -> Outlook {
+    cell.as_replica().outlook.lock().clone()
+}
+
+/// For how much longer no spare takes over.
+pub fn suspension(cell: &Cell) -> Option<Duration> {
+    crate::membership::suspension(cell.as_replica())
+}
+
+/// The warning about a clone of this replica.
+pub fn clone_warning(cell: &Cell) -> Option<String> {
+    cell.copy()
 }
 
 /// Lets a restored cell accept changes. The cell must have the version for that.

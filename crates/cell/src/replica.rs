@@ -7,6 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bramah_machine::internal::Tagged;
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{BatchError, Outcome, Request, SessionId, State};
 use futures_util::FutureExt;
@@ -20,7 +21,7 @@ use crate::consensus::{Members, ReplicaId};
 use crate::election::Elections;
 use crate::error::ProposeError;
 use crate::peers::PeerNetwork;
-use crate::policy::Outage;
+use crate::policy::{Outage, Outlook};
 use crate::raft::{CellRaft, Leadership, ServerStates, StateMachine};
 use crate::requests::{Barrier, BarrierRequest, Done, Intake, Requests, Submission};
 use crate::storage::data_folder::{DataFolder, FolderError, Repairs, contradiction};
@@ -30,8 +31,8 @@ use crate::storage::log::Log;
 /// How long openraft may take to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long the barrier for a new leader is tried.
-const MEETING_LIMIT: Duration = Duration::from_secs(10);
+/// How long the barrier for a new leader, or a note of the leader, is tried.
+const ERRAND_LIMIT: Duration = Duration::from_secs(10);
 
 /// One replica of a cell, without the services that are built on it.
 pub(crate) struct Replica {
@@ -61,6 +62,8 @@ pub(crate) struct Replica {
     pub(crate) folder_trouble: Mutex<Option<String>>,
     /// How long a voter must be dead until a spare replaces it. Zero: never.
     pub(crate) replace_after: Mutex<Duration>,
+    /// The policy's latest decision about spares.
+    pub(crate) outlook: Mutex<Outlook>,
 }
 
 /// Who this replica is, and what it knows.
@@ -92,6 +95,13 @@ impl Replica {
     pub(crate) fn publish_members(&self) {
         let now = self.members();
         self.members.send_if_modified(|known| std::mem::replace(known, now) != *known);
+    }
+
+    /// Logs and stores a repair of the data folder. Blocks.
+    pub(crate) fn count_repair(&self, what: String) {
+        let before = self.repairs.lock().clone();
+        let after = before.add(&*self.world.disk, &self.config.data, self.world.clock.now_ms(), what);
+        *self.repairs.lock() = after;
     }
 
     /// The cell's time, at the leader of `term`.
@@ -162,7 +172,7 @@ impl Replica {
         {
             met = term;
             // The next barrier of a client does the same.
-            let _ = self.read_barrier(Instant::now() + MEETING_LIMIT).await;
+            let _ = self.read_barrier(Instant::now() + ERRAND_LIMIT).await;
         }
     }
 }
@@ -218,6 +228,13 @@ impl Replica {
         self.intake.submit(Submission { only_if_leading, ..submission });
     }
 
+    /// The same for a tagged command, which the caller repeats for as long as the state lacks its effect.
+    pub(crate) fn note(&self, command: &impl Tagged) {
+        if let Ok(requests) = Requests::of_tagged(command) {
+            self.submit_detached(requests, Instant::now() + ERRAND_LIMIT);
+        }
+    }
+
     async fn outcomes_of(
         &self,
         submission: impl FnOnce(Done) -> Submission,
@@ -251,6 +268,18 @@ impl Replica {
         if !self.stop.send_replace(true) {
             self.end_for_good(contradiction(index), move |folder| folder.contradicted(index));
         }
+    }
+
+    /// Ends this replica, because the folder at its path lacks what it has acknowledged. It cannot vote with that folder again before
+    /// it is readmitted.
+    pub(crate) fn end_as_outdated(self: &Arc<Self>, finding: String, advice: &str) {
+        let replica = Arc::clone(self);
+        self.end_for_good(format!("{finding}. {advice}"), move |folder| {
+            if folder.require_readmission()? {
+                replica.count_repair(format!("{finding}; it gave up its vote until it had caught up"));
+            }
+            Ok(())
+        });
     }
 
     fn end_for_good(

@@ -155,6 +155,7 @@ impl State {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
+            | Op::NoteMembers(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => false,
@@ -376,6 +377,8 @@ impl State {
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => Ok(()),
+            Op::NoteMembers(_) if self.version >= crate::version::EMBARGO_VERSION => Ok(()),
+            Op::NoteMembers(_) => Err(Refusal::invalid("this command needs cell version 7")),
         }
     }
 
@@ -403,6 +406,10 @@ impl State {
             Op::RecordLapses(record) => record.apply(self),
             Op::SetSpare(set) => {
                 set.apply(self);
+                Reply::DONE
+            }
+            Op::NoteMembers(note) => {
+                note.apply(self);
                 Reply::DONE
             }
             Op::LiftFence(lift) => {

@@ -387,6 +387,7 @@ pub fn decode_touching(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
                 | Op::RecordLapses(_)
                 | Op::BeginTimeline(_)
                 | Op::SetSpare(_)
+                | Op::NoteMembers(_)
                 | Op::NoteProgress(_)
                 | Op::Move(_)
                 | Op::LiftFence(_),

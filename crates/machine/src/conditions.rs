@@ -127,6 +127,7 @@ impl State {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
+            | Op::NoteMembers(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => Ok(()),

@@ -85,6 +85,7 @@ impl Request {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
+            | Op::NoteMembers(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => identity,
@@ -145,7 +146,7 @@ impl SetCapacity {
 
 /// A move that returns from a restart has a reason only if its standby had ended.
 pub(crate) fn was_alone(link: &Link) -> bool {
-    link.phase == Phase::Returning && !link.why.is_empty()
+    link.phase == Phase::Returning && link.why.is_some()
 }
 
 /// No handle has these numbers. As [`OpenNode::within`] they ask for the lock, exclusive or shared.

@@ -28,7 +28,11 @@ pub use crate::response::Response;
 pub use crate::secrets::batch_without_secrets;
 pub use crate::session::Lapse;
 pub use crate::state::counts::has_moved;
-pub use crate::state::{LiftFence, Obstacle, Standby, free_permit, notice_at, notices, obstacle, owner_of};
+pub use crate::state::room_for_history;
+pub use crate::state::{
+    LiftFence, NoteMembers, Obstacle, Replacement, Roster, Standby, free_permit, notice_at, notices,
+    obstacle, owner_of, roster,
+};
 pub use crate::tagged::Tagged;
 pub use crate::timeline::{BeginTimeline, Timelines};
 pub use crate::version::{EMBARGO_VERSION, LAPSE_VERSION};
@@ -36,7 +40,10 @@ pub use crate::{caching, mirror, planted};
 
 /// A live move from etcd.
 pub mod moving {
-    pub use crate::keyspace::changes::{Change, MAX_CHANGES, UNKNOWN_TTL, condensed};
-    pub use crate::keyspace::link::{Link, Phase};
-    pub use crate::state::{Move, MoveStep};
+    pub use crate::keyspace::changes::{
+        Change, MAX_CHANGES, UNKNOWN_TTL, condensed, has_held_history, oldest_kept,
+    };
+    pub use crate::keyspace::link::{InCharge, Link, Phase};
+    pub use crate::keyspace::move_cause::MoveCause;
+    pub use crate::state::{Consequence, Move, MoveStep, in_charge};
 }

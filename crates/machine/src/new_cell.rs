@@ -62,6 +62,7 @@ impl State {
         self.timelines = Timelines::default();
         self.derive_embargoes();
         self.spares.clear();
+        self.roster = Default::default();
         self.close_mounts();
         self.pause_mirrors();
         self.doubt_etcd_link();

@@ -4,7 +4,7 @@ use crate::capacity::SetCapacity;
 use crate::command::{RecordLapses, RevokeSession, SetSpare};
 use crate::map_change::WriteMap;
 use crate::mirror::{MirrorCommand, NoteProgress};
-use crate::state::{LiftFence, Move};
+use crate::state::{LiftFence, Move, NoteMembers};
 use crate::timeline::BeginTimeline;
 use crate::{Command, RaiseVersion};
 
@@ -33,4 +33,5 @@ pub(crate) enum Op<C = Command> {
     LiftFence(LiftFence),
     NoteProgress(Box<NoteProgress>),
     Move(Box<Move>),
+    NoteMembers(NoteMembers),
 }

@@ -165,10 +165,12 @@ pub enum Bug {
     RestartWaitsLong,
     /// The nodes of a mirror that is taken over keep their instances.
     TakeOverKeepsInstances,
+    /// A data folder that the cell has replaced takes part again.
+    EarlierFolderVotes,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 77] = [
+pub const ALL: [(Bug, &str); 78] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
@@ -246,6 +248,7 @@ pub const ALL: [(Bug, &str); 77] = [
     (Bug::SwitchUnfenced, "switch-unfenced"),
     (Bug::TakeOverKeepsInstances, "take-over-keeps-instances"),
     (Bug::AbandonedCellServes, "abandoned-cell-serves"),
+    (Bug::EarlierFolderVotes, "earlier-folder-votes"),
 ];
 
 #[cfg(feature = "planted")]

@@ -123,6 +123,7 @@ fn without_secret(encoded: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
         | Op::RecordLapses(_)
         | Op::BeginTimeline(_)
         | Op::SetSpare(_)
+        | Op::NoteMembers(_)
         | Op::NoteProgress(_)
         | Op::LiftFence(_) => return Ok(None),
     };

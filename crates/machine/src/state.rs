@@ -3,6 +3,7 @@
 pub(crate) mod bookkeeping;
 pub(crate) mod counts;
 mod standby;
+mod roster;
 mod restarts;
 mod embargoes;
 mod version_6;
@@ -21,9 +22,10 @@ use std::sync::Arc;
 pub use self::embargoes::{notice_at, notices};
 pub use self::fence::LiftFence;
 pub use self::handles::owner_of;
-pub use self::keyspace::{Obstacle, obstacle};
-pub use self::moving::{Move, MoveStep};
+pub use self::keyspace::{Obstacle, obstacle, room_for_history};
+pub use self::moving::{Consequence, Move, MoveStep, in_charge};
 pub use self::permits::free_permit;
+pub use self::roster::{NoteMembers, Replacement, Roster, roster};
 pub use self::standby::Standby;
 pub use self::version_6::NoteProgress;
 use crate::acl::Principal;
@@ -77,6 +79,7 @@ pub struct State {
     pub(crate) timelines: Timelines,
     /// The learners that may take over from a dead voter.
     pub(crate) spares: imbl::Vector<(u64, Standby)>,
+    pub(crate) roster: Arc<Roster>,
     /// Derived from its file in the tree.
     pub(crate) cell_map: Arc<CellMap>,
     /// Derived from its file in the tree.
@@ -123,6 +126,7 @@ impl State {
             history: History::default(),
             timelines: Timelines::default(),
             spares: imbl::Vector::new(),
+            roster: Arc::default(),
             cell_map: Arc::default(),
             has_fence: false,
             etcd_link: None,

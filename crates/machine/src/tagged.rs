@@ -16,7 +16,7 @@ use crate::capacity::SetCapacity;
 use crate::command::{RecordLapses, RevokeSession, SetSpare};
 use crate::mirror::NoteProgress;
 use crate::op::Op;
-use crate::state::{LiftFence, Move};
+use crate::state::{LiftFence, Move, NoteMembers};
 use crate::timeline::BeginTimeline;
 
 /// From this cell version on, a request may have a tagged command.
@@ -63,6 +63,10 @@ impl Tagged for SetCapacity {
     const TAG: u32 = 8;
 }
 
+impl Tagged for NoteMembers {
+    const TAG: u32 = 9;
+}
+
 type Decoder = fn(&[u8]) -> Result<Op, String>;
 
 /// The commands that this binary knows. Each row is `(T::TAG, |bytes| arguments(bytes).map(Op::…))`.
@@ -75,6 +79,7 @@ const COMMANDS: &[(u32, Decoder)] = &[
     (NoteProgress::TAG, |bytes| arguments(bytes).map(|note| Op::NoteProgress(Box::new(note)))),
     (Move::TAG, |bytes| arguments(bytes).map(|step| Op::Move(Box::new(step)))),
     (SetCapacity::TAG, |bytes| arguments(bytes).map(Op::SetCapacity)),
+    (NoteMembers::TAG, |bytes| arguments(bytes).map(Op::NoteMembers)),
     #[cfg(test)]
     (tests::Probe::TAG, |bytes| {
         arguments(bytes).map(|tests::Probe(it)| Op::SetCapacity(SetCapacity::decode(it)))

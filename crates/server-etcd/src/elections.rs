@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bramah_etcd::framing::frame;
 use bramah_etcd::{Code, Status, pb};
+use bramah_machine::internal::moving::InCharge;
 use bramah_machine::keyspace::{
     Branches, Compare, Delete, Error, KeyRange, Operation, Put, Query, Reply, SortTarget, Step, Target, Txn,
     Version,
@@ -39,7 +40,10 @@ impl Drop for Waiting {
             let (handler, deletion) =
                 (self.handler.clone(), provided(&key, Target::Revision(revision), delete(&key)));
             // If this fails, the key ends with its lease.
-            match tokio::runtime::Handle::try_current().ok().filter(|_| handler.etcd.is_at_etcd()) {
+            match tokio::runtime::Handle::try_current()
+                .ok()
+                .filter(|_| handler.etcd.in_charge() == InCharge::Etcd)
+            {
                 Some(runtime) => drop(runtime.spawn(async move { handler.write(deletion).await })),
                 None => drop(handler.etcd.writer.send(&handler.caller, deletion)),
             }
@@ -109,7 +113,7 @@ impl Handler {
         let entering = tokio::spawn(self.clone().enter(key.clone(), put(&key, &value, lease)));
         let (mut waiting, created, written) = entering.await.map_err(|_| Status::STOPPED)??;
         let own = Version { key: key.clone(), created, ..Version::default() };
-        if self.etcd.is_at_etcd() {
+        if self.etcd.in_charge() == InCharge::Etcd {
             // The key is deleted again if the copy cannot be trusted.
             self.etcd.prepare_read(false).await?;
         }

@@ -9,6 +9,7 @@ use bramah_etcd::framing::frame;
 use bramah_etcd::pb::request_op::Request;
 use bramah_etcd::pb::response_op::Response;
 use bramah_etcd::{Code, Status, pb};
+use bramah_machine::internal::moving::InCharge;
 use bramah_machine::keyspace::{Applied, Found, Operation, Query, Step, Version};
 use bramah_server_front::admission::Share;
 use prost::encoding::message;
@@ -32,7 +33,7 @@ const SWEEP_LIMIT: Duration = Duration::from_secs(60);
 impl Handler {
     pub(crate) async fn range(&self, request: pb::RangeRequest) -> Result<Answer, Status> {
         let (serializable, query) = (request.serializable, translate::query(request)?);
-        let is_at_etcd = self.etcd.is_at_etcd();
+        let is_at_etcd = self.etcd.in_charge() == InCharge::Etcd;
         if is_at_etcd && let Some(response) = Box::pin(self.range_at_etcd(&query)).await? {
             let (memory, permit) = (&self.caller.memory, self.cell().view_permit());
             return LongResponse::of(Response::ResponseRange(response)).0.into_answer(memory, permit);

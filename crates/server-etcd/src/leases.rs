@@ -10,9 +10,8 @@ use bramah_etcd::methods::{LEASE_LEASES, LEASE_TIME_TO_LIVE};
 use bramah_etcd::{Status, pb};
 use bramah_machine::keyspace::{Applied, Error, Operation, Reply};
 use bramah_server_front::etcd::CALL_LIMIT;
-use bytes::Bytes;
-use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::exchange::{Answer, Requests};
@@ -66,22 +65,22 @@ impl Handler {
             let handler = Arc::clone(&handler);
             async move { handler.renew_all(turn).await }
         });
+        // As in etcd, each response has a frame of its own. RabbitMQ's client relies on that.
+        let framed = |turn: Vec<_>| stream::iter(turn).map(|response| Ok(framing::frame(&response)));
         // Renewals go on at a stalled replica.
-        self.streaming(Needs::Leader, responses)
+        self.streaming(Needs::Leader, responses.map_ok(framed).try_flatten())
     }
 
-    pub(crate) async fn renew_all(&self, Turn { ids, arrived }: Turn) -> Result<Bytes, Status> {
+    pub(crate) async fn renew_all(
+        &self,
+        Turn { ids, arrived }: Turn,
+    ) -> Result<Vec<pb::LeaseResponse>, Status> {
         self.pace(&self.etcd.renewal_pacing, ids.len(), arrived).await;
-        let responses = tokio::select! {
+        tokio::select! {
             biased;
-            responses = try_join_all(ids.into_iter().map(|id| self.renew(id))) => responses?,
-            outage = self.until_renewals_fail() => return Err(failures::of_outage(outage)),
-        };
-        let mut output = Vec::new();
-        for response in responses {
-            framing::put(&response, &mut output);
+            responses = try_join_all(ids.into_iter().map(|id| self.renew(id))) => responses,
+            outage = self.until_renewals_fail() => Err(failures::of_outage(outage)),
         }
-        Ok(output.into())
     }
 
     /// Completes when a renewal that begins now should be tried at another replica. This does not wait for a lasting

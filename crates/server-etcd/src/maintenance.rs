@@ -4,22 +4,33 @@ use bramah_etcd::pb::AlarmType;
 use bramah_etcd::pb::alarm_request::AlarmAction;
 use bramah_etcd::{Code, Status, VERSION, hash_kv, pb};
 use bramah_machine::State;
+use bramah_machine::internal::moving::InCharge;
 use bramah_machine::keyspace::{Alarm, Error, MAX_CALL_BYTES, Operation};
+use bramah_server_front::warnings::move_status;
 
 use crate::failures;
 use crate::service::{Etcd, Handler};
 
+const AT_ETCD: Status = Status::of(
+    Code::FailedPrecondition,
+    "etcdserver: etcd is in charge, so send this call to its own members",
+);
+
 impl Etcd {
-    /// The alarms that operators have raised, and `NOSPACE` for as long as the keyspace is nearly full.
+    /// The alarms that operators or an etcd in charge have raised, and `NOSPACE` for as long as the keyspace is nearly full.
     fn alarms(&self, state: &State) -> Vec<pb::AlarmMember> {
         let quota = state.keyspace_quota();
         let is_full = state.keyspace().bytes() + (quota / 16).min(MAX_CALL_BYTES as u64) > quota;
         let full = is_full.then(|| Alarm { member: self.front.cell.replica(), is_corruption: false });
-        state.keyspace().alarms().filter(|alarm| Some(*alarm) != full).chain(full).map(alarm_member).collect()
+        let raised = state.keyspace().alarms().chain(move_status::alarms(state).iter().copied());
+        raised.filter(|alarm| Some(*alarm) != full).chain(full).map(alarm_member).collect()
     }
 
     /// Why `/health` fails.
     pub(crate) async fn illness(&self, serializable: bool, excluded: &[&str]) -> Option<String> {
+        if let Some(why) = self.front.cell.read(move_status::dead_copy) {
+            return Some(why);
+        }
         let alarms = self.front.cell.read(|state| self.alarms(state));
         let mut names = alarms.iter().map(|alarm| alarm.alarm().as_str_name());
         match names.find(|name| !excluded.contains(name)) {
@@ -72,6 +83,9 @@ impl Handler {
         let (state, kind) = (self.cell().view(), request.alarm());
         self.caller.access(&state)?;
         let alarm = Alarm { member: request.member_id, is_corruption: kind == AlarmType::Corrupt };
+        if self.etcd.in_charge() == InCharge::Etcd && request.action() != AlarmAction::Get {
+            return Err(AT_ETCD);
+        }
         let mut alarms = self.etcd.alarms(&state);
         match request.action() {
             AlarmAction::Get => alarms.retain(|raised| kind == AlarmType::None || raised.alarm() == kind),
@@ -88,8 +102,9 @@ impl Handler {
 
     /// There is nothing to defragment: a compaction frees its memory by itself.
     pub(crate) async fn defragment(&self) -> Result<pb::Done, Status> {
+        self.administered().await?;
         // etcd sends no header here, and the test of a client relies on that.
-        self.administered().await.map(|_| pb::Done::default())
+        if self.etcd.in_charge() == InCharge::Etcd { Err(AT_ETCD) } else { Ok(pb::Done::default()) }
     }
 
     pub(crate) async fn hash_kv(&self, request: pb::HashKvRequest) -> Result<pb::HashResponse, Status> {
@@ -122,7 +137,7 @@ impl Handler {
 
     pub(crate) async fn import(&self, request: pb::ImportRequest) -> Result<pb::Done, Status> {
         if let Some(order) = bramah_etcd::moving::Order::of(&request) {
-            return self.obey(order).await;
+            return self.obey(order, bramah_etcd::moving::SwitchChecks::of(&request)).await;
         }
         let step = postcard::from_bytes(&request.step).map_err(|_| Error::OutOfOrder)?;
         self.write_plain(Operation::Import(request.id, step)).await

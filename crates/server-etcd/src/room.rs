@@ -1,13 +1,8 @@
 //! Whether a write fits into the keyspace, now or after the leader has compacted the history.
 
+use bramah_machine::internal::room_for_history;
 use bramah_machine::keyspace::Operation;
 use bramah_machine::{HISTORY_VERSION, State};
-
-/// How large the history may be. It never takes the room that the next writes need.
-pub(crate) fn room_for_history(state: &State) -> u64 {
-    let keyspace = state.keyspace();
-    state.keyspace_quota().saturating_sub(keyspace.bytes() - keyspace.store().history_bytes()) / 2
-}
 
 /// When there is room for an operation.
 pub(crate) enum Fit {

@@ -9,6 +9,7 @@ use bramah_cell::internal::{Backoff, VERSION_LIMIT, until_state};
 use bramah_cell::{Cell, KeyspaceFeed, KeyspaceNews, Leadership, Outage};
 use bramah_etcd::{Code, Status, pb};
 use bramah_machine::State;
+use bramah_machine::internal::moving::{InCharge, in_charge};
 use bramah_machine::internal::obstacle;
 use bramah_machine::keyspace::{
     Access, Applied, Error, Found, Keyspace, Operation, Query, Reading, SINCE_VERSION,
@@ -113,6 +114,11 @@ impl Etcd {
         }
     }
 
+    /// As far as this replica knows.
+    pub(crate) fn in_charge(&self) -> InCharge {
+        self.front.cell.read(in_charge)
+    }
+
     pub(crate) fn has_caught_up(&self) -> bool {
         self.has_caught_up.load(Relaxed)
     }
@@ -186,9 +192,7 @@ impl Etcd {
             self.front.cell.note_local_read();
         } else {
             self.barrier().await?;
-            if !serializable
-                && self.front.cell.read(State::move_phase).is_some_and(|phase| phase.may_be_stale())
-            {
+            if !serializable && matches!(self.in_charge(), InCharge::Etcd | InCharge::Undecided) {
                 Box::pin(self.catch_up_with_etcd()).await?;
             }
         }
@@ -249,9 +253,9 @@ impl Handler {
     }
 
     pub(crate) async fn write(&self, operation: Operation) -> Result<Applied, Status> {
-        match self.cell().read(State::move_phase) {
-            None => self.write_here(operation).await,
-            Some(_) => Box::pin(self.write_linked(operation)).await,
+        match self.etcd.in_charge() {
+            InCharge::Cell => self.write_here(operation).await,
+            _ => Box::pin(self.write_linked(operation)).await,
         }
     }
 

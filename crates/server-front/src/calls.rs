@@ -216,7 +216,7 @@ impl Front {
         sender: Sender,
         request: v1::ChangeMembersRequest,
     ) -> Result<(), v1::Failure> {
-        let (arrival, change) = (self.observer.arrival(), request.change.as_ref().map(describe_members));
+        let (arrival, change) = (self.observer.arrival(), describe_members(&request));
         let changing = async {
             if self.authenticator.identifies_callers() {
                 members::permit(&self.cell, &sender.principal, translate::deadline(request.deadline_ms))

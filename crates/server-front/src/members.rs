@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bramah_cell::internal::make_spare;
+use bramah_cell::internal::{make_spare, propose_tagged};
 use bramah_cell::{Cell, Change, ChangeError, Member, ReplicaId};
-use bramah_machine::internal::{LAPSE_VERSION, spares};
+use bramah_machine::internal::{EMBARGO_VERSION, LAPSE_VERSION, NoteMembers, spares};
 use bramah_machine::{Principal, State};
 use bramah_wire::v1;
 use bramah_wire::v1::change_members_request::Change as Wire;
@@ -19,6 +19,8 @@ const SEEN_LIMIT: Duration = Duration::from_millis(500);
 
 /// Maximum number of replicas in one change.
 const MAX_REPLICAS: usize = 64;
+
+const MAX_SUSPENSION_MS: u64 = 30 * 24 * 3_600_000;
 
 pub fn members(cell: &Cell) -> Vec<v1::Member> {
     let spares = cell.read(spares);
@@ -54,6 +56,14 @@ pub async fn permit(cell: &Cell, principal: &Principal, deadline: Instant) -> Re
 /// Has the leader change the members, wherever it is.
 pub async fn change(cell: &Cell, request: v1::ChangeMembersRequest) -> Result<(), v1::Failure> {
     let deadline = translate::deadline(request.deadline_ms);
+    if let Some(ms) = request.suspend_spares_ms {
+        return match request.change {
+            None => suspend_spares(cell, ms, deadline).await,
+            Some(_) => {
+                Err(translate::invalid("a request cannot both change the members and suspend the spares"))
+            }
+        };
+    }
     let change = translated(request.change)?;
     let spare = request.spare.then(|| new_spare(cell, &change)).transpose()?;
     // Boxed, because this future is nested too deeply for the compiler.
@@ -68,6 +78,24 @@ pub async fn change(cell: &Cell, request: v1::ChangeMembersRequest) -> Result<()
     // The answer should show the change. A replica that was itself removed never sees it.
     let _ = cell.read_barrier(deadline.min(Instant::now() + SEEN_LIMIT)).await;
     Ok(())
+}
+
+async fn suspend_spares(cell: &Cell, ms: u64, deadline: Instant) -> Result<(), v1::Failure> {
+    if ms > MAX_SUSPENSION_MS {
+        return Err(translate::invalid(
+            "spares can be suspended for at most 30 days; to turn them off, set `replace_after` to 0s",
+        ));
+    }
+    if cell.read(State::version) < EMBARGO_VERSION {
+        return Err(translate::invalid(
+            "suspending spares needs cell version 7: upgrade all replicas, and remove --hold-version",
+        ));
+    }
+    let outcome = propose_tagged(cell, &NoteMembers::Suspend(ms), deadline).await;
+    outcome
+        .map_err(|error| translate::propose_failure(&error))?
+        .map(drop)
+        .map_err(|refusal| translate::refused(&refusal))
 }
 
 /// The replica that a change adds as a spare.

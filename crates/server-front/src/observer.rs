@@ -333,8 +333,11 @@ fn describe(command: &Command, path_of: impl Fn(HandleId) -> Option<Path>) -> Ch
 }
 
 /// What a change of the members does.
-pub(crate) fn describe_members(change: &Members) -> Change {
-    let (operation, members) = match change {
+pub(crate) fn describe_members(request: &bramah_wire::v1::ChangeMembersRequest) -> Option<Change> {
+    if request.suspend_spares_ms.is_some() {
+        return Some(Change { operation: "suspend_spares", ..Change::default() });
+    }
+    let (operation, members) = match request.change.as_ref()? {
         Members::Add(new) => ("add_member", vec![new.replica]),
         Members::Promote(them) => ("promote_members", them.replicas.clone()),
         Members::Demote(them) => ("demote_members", them.replicas.clone()),
@@ -346,7 +349,7 @@ pub(crate) fn describe_members(change: &Members) -> Change {
             ("replace_member", [replace.old].into_iter().chain(new).collect())
         }
     };
-    Change { operation, members, ..Change::default() }
+    Some(Change { operation, members, ..Change::default() })
 }
 
 fn part(operation: &TxnOperation) -> (&'static str, Path) {

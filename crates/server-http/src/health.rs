@@ -8,6 +8,7 @@ use std::time::Duration;
 use bramah_cell::internal::serving;
 use bramah_cell::{Cell, Outage};
 use bramah_server_front::calls::Front;
+use bramah_server_front::warnings::move_status::dead_copy;
 use http::StatusCode;
 use http::request::Parts;
 use tokio::time::Instant;
@@ -40,7 +41,9 @@ pub(crate) async fn ready(front: &Front, head: &Parts, only: Option<&str>) -> Re
     let is_corrupt = front.cell.read(|state| state.keyspace().alarms().any(|alarm| alarm.is_corruption));
     checks.push(Check {
         name: "data-corruption",
-        problem: is_corrupt.then(|| "the CORRUPT alarm is raised".to_owned()),
+        problem: is_corrupt
+            .then(|| "the CORRUPT alarm is raised".to_owned())
+            .or_else(|| front.cell.read(dead_copy)),
     });
     let needs_read =
         only.is_none_or(|only| own_name(only) == READ) && !excluded(head).any(|name| own_name(name) == READ);

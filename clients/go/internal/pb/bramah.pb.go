@@ -7539,10 +7539,11 @@ type ChangeMembersRequest struct {
 	//	*ChangeMembersRequest_Replace
 	//	*ChangeMembersRequest_SetAddress
 	//	*ChangeMembersRequest_Voters
-	Change        isChangeMembersRequest_Change `protobuf_oneof:"change"`
-	Spare         bool                          `protobuf:"varint,9,opt,name=spare,proto3" json:"spare,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Change          isChangeMembersRequest_Change `protobuf_oneof:"change"`
+	Spare           bool                          `protobuf:"varint,9,opt,name=spare,proto3" json:"spare,omitempty"`
+	SuspendSparesMs *uint64                       `protobuf:"varint,10,opt,name=suspend_spares_ms,json=suspendSparesMs,proto3,oneof" json:"suspend_spares_ms,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ChangeMembersRequest) Reset() {
@@ -7657,6 +7658,13 @@ func (x *ChangeMembersRequest) GetSpare() bool {
 		return x.Spare
 	}
 	return false
+}
+
+func (x *ChangeMembersRequest) GetSuspendSparesMs() uint64 {
+	if x != nil && x.SuspendSparesMs != nil {
+		return *x.SuspendSparesMs
+	}
+	return 0
 }
 
 type isChangeMembersRequest_Change interface {
@@ -8586,7 +8594,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\aTraffic\x12\x16\n" +
 	"\x06writes\x18\x01 \x03(\x04R\x06writes\x12\x14\n" +
 	"\x05reads\x18\x02 \x03(\x04R\x05reads\x12\x16\n" +
-	"\x06failed\x18\x03 \x01(\x04R\x06failed\"\xd2\x03\n" +
+	"\x06failed\x18\x03 \x01(\x04R\x06failed\"\x99\x04\n" +
 	"\x14ChangeMembersRequest\x12\x1f\n" +
 	"\vdeadline_ms\x18\x01 \x01(\rR\n" +
 	"deadlineMs\x12.\n" +
@@ -8598,8 +8606,11 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\vset_address\x18\a \x01(\v2\x1a.bramah.v1.MemberAddressesH\x00R\n" +
 	"setAddress\x123\n" +
 	"\x06voters\x18\b \x01(\v2\x19.bramah.v1.ReplicaNumbersH\x00R\x06voters\x12\x14\n" +
-	"\x05spare\x18\t \x01(\bR\x05spareB\b\n" +
-	"\x06change\"u\n" +
+	"\x05spare\x18\t \x01(\bR\x05spare\x12/\n" +
+	"\x11suspend_spares_ms\x18\n" +
+	" \x01(\x04H\x01R\x0fsuspendSparesMs\x88\x01\x01B\b\n" +
+	"\x06changeB\x14\n" +
+	"\x12_suspend_spares_ms\"u\n" +
 	"\x0fMemberAddresses\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12!\n" +
 	"\fpeer_address\x18\x02 \x01(\tR\vpeerAddress\x12%\n" +

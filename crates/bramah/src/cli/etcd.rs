@@ -51,12 +51,18 @@ pub enum EtcdCommand {
         /// Put etcd in charge again
         #[arg(long)]
         back: bool,
-        /// Switch although clients may still use etcd directly, or a password may have been changed there
+        /// Switch although clients may still use etcd directly, a password may have been changed there, or the standby may lag
         #[arg(long, conflicts_with = "back")]
         force: bool,
         /// State that no application has a client certificate for the name root, which would pass the fence
         #[arg(long, conflicts_with = "back")]
         no_root_certificate: bool,
+        /// Switch although clients write faster than the standby is expected to follow
+        #[arg(long, conflicts_with = "back")]
+        accept_lag: bool,
+        /// Where the replicas can read the metrics of all members, if not at their client URLs
+        #[arg(long, value_name = "URL,…", value_delimiter = ',', value_parser = parse_metrics_url, conflicts_with = "back")]
+        metrics: Vec<String>,
         /// For etcd 3.4: its --bcrypt-cost, 10 by default. The cell remembers it for later switches
         #[arg(long, value_name = "COST", value_parser = clap::value_parser!(u32).range(4..=31))]
         bcrypt_cost: Option<u32>,
@@ -164,6 +170,10 @@ pub struct EtcdUrl {
     pub address: String,
     /// Whether the URL begins with `https://`.
     pub https: bool,
+}
+
+fn parse_metrics_url(text: &str) -> Result<String, String> {
+    plain_address(text.trim().trim_end_matches('/').trim_end_matches("/metrics"))
 }
 
 fn parse_url(text: &str) -> Result<EtcdUrl, String> {

@@ -47,6 +47,12 @@ pub enum MemberCommand {
     },
     /// Make exactly these members the voters, in one joint change; all others become learners
     Voters(MemberIds),
+    /// Keep spares from replacing voters during maintenance
+    SuspendSpares {
+        /// How long from now, such as 2h; 0s ends a suspension
+        #[arg(value_name = "DURATION", value_parser = input::duration)]
+        time: Duration,
+    },
     /// Start a new cell from one replica's data after a majority is permanently lost
     ///
     /// First make sure that the lost replicas stay down, and stop the surviving one. The command shows what data the

@@ -2,6 +2,7 @@
 
 mod several;
 
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -54,8 +55,10 @@ pub async fn run(shared: &Shared, args: DevArgs) -> Result<(), Failure> {
     let files = args.tls.then(|| LocalFiles::create(&args.data.join("tls"), CELL)).transpose()?;
     let authority = files.as_ref().map(|files| files.authority.as_path());
     let mut options = files.as_ref().map(options).unwrap_or_default();
+    let credentials = options.mirror_credentials.insert(args.data.join("credentials"));
+    make_fence_password(&credentials.join("_etcd"))?;
     if let Some(authority) = authority.filter(|_| cells.len() > 1) {
-        options.mirror_credentials = Some(several::trust(authority, &cells)?);
+        several::trust(authority, &cells, credentials)?;
     }
     options.etcd.progress_interval = args.etcd_progress_interval;
     options.etcd.listen = args.etcd_listen.clone().or_else(|| free_etcd_address(first, ETCD_ADDRESS));
@@ -137,6 +140,17 @@ impl DevCell {
         // At most 65,000 + 421, because `--port-base` and `--cells` are limited.
         format!("127.0.0.1:{}", self.port_base + (replica as u16 - 1) * PORTS_PER_REPLICA + offset)
     }
+}
+
+/// A move from etcd needs this file. An existing one stays, because it may open a fence.
+fn make_fence_password(folder: &Path) -> Result<(), Failure> {
+    let file = folder.join("fence-password");
+    if file.exists() {
+        return Ok(());
+    }
+    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    made.and_then(|()| std::fs::write(&file, format!("{:032x}\n", rand::random::<u128>())))
+        .map_err(|error| Failure::refused(format!("cannot write {}: {error}", file.display())))
 }
 
 /// etcd's address, if it is free. A cell on other ports than the default ones leaves it alone, because it runs beside

@@ -54,6 +54,14 @@ pub async fn run(shared: &Shared, command: MemberCommand) -> Result<(), Failure>
             );
             (MemberChange::SetAddress(addresses(member)), done)
         }
+        MemberCommand::SuspendSpares { time } => {
+            let done = if time.is_zero() {
+                "spares replace dead voters again"
+            } else {
+                "spares are suspended; `bramah status` shows for how long"
+            };
+            (MemberChange::SuspendSpares(time), done.to_owned())
+        }
         MemberCommand::Voters(MemberIds { ids }) => {
             (MemberChange::Voters(ids.clone()), says(&ids, "now voting; all other members are learners"))
         }

@@ -281,13 +281,15 @@ fn row(replica: &Replica, status: &ReplicaStatus, is_well: bool, digest: bool) -
     if let (true, Some(sum)) = (digest, status.digest) {
         state = format!("{state}; digest {sum:016x} at {}", status.digest_index);
     }
+    let is_spare = status.members.iter().any(|member| member.replica == status.replica && member.spare);
+    let role = if is_spare { "spare" } else { &status.role };
     vec![
         status.replica.to_string(),
         replica.address.clone(),
         match replica.priority {
-            None | Some(1) => status.role.clone(),
-            Some(0) => format!("{} (arbiter)", status.role),
-            Some(priority) => format!("{} (priority {priority})", status.role),
+            None | Some(1) => role.to_owned(),
+            Some(0) => format!("{role} (arbiter)"),
+            Some(priority) => format!("{role} (priority {priority})"),
         },
         status.leader.as_ref().map_or("-".to_owned(), |leader| leader.term.to_string()),
         status.last_log_index.to_string(),

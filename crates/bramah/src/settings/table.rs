@@ -338,7 +338,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "mirror_credentials",
         kind: Kind::Path,
         default: Default::Derived("anonymous"),
-        help: "Folder with the credentials with which mirrors read other cells: CELL/token, CELL/ca.pem and CELL/client.pem. The files can change while the replica runs",
+        help: "Folder with the credentials with which mirrors read other cells: CELL/token, CELL/ca.pem and CELL/client.pem. Those for a move from etcd are in _etcd. The files can change while the replica runs",
     },
     Setting {
         key: "tls.cert",

@@ -273,7 +273,18 @@ fn a_spare_is_listed_and_takes_over() {
     places.change(&[1, 2], &["member", "add", "--spare", &places.member(4)], |it| {
         it["members"][3]["spare"] == true
     });
+    let says = |text: &str| {
+        let status = look_until(|| places.json(&[1, 2], &["status"]).to_string(), |it| it.contains(text));
+        assert!(status.contains(text), "{status}");
+    };
+    places.change(&[1, 2], &["member", "suspend-spares", "1h"], |_| true);
     founders.pop().unwrap().kill();
+    says("spares are suspended for another");
+    // This comes seconds after `replace_after`.
+    founders[0].wait_for_log("cannot reach a member");
+    assert_eq!(places.json(&[1, 2], &["member", "ls"])["members"][3]["spare"], true);
+    places.change(&[1, 2], &["member", "suspend-spares", "0s"], |_| true);
+    says("no spare is left");
     let is_done = |it: &Value| it["members"][2]["replica"] == 4 && it["members"][2]["voter"] == true;
     let list = look_until(|| places.json(&[1, 2], &["member", "ls"]), is_done);
     assert!(is_done(&list) && list["members"][2]["spare"] == false, "{list}");

@@ -110,12 +110,10 @@ impl Cell {
                 "{what}; the log is being replaced by a snapshot, so do not restart this replica now"
             ));
         }
-        if let Some(Ailment::FullDisk { free, needed }) = ailment
+        if let Some(stuck @ Ailment::FullDisk { free, needed }) = ailment
             && free >= needed
         {
-            return Some(
-                "the log cannot grow now, although the disk has space: the replica's log says why".to_owned(),
-            );
+            return Some(stuck.to_string());
         }
         if let Some(full @ Ailment::FullDisk { .. }) = ailment {
             return Some(format!("{full}, and this replica accepts no writes: {FREE_SOME}"));

@@ -85,19 +85,21 @@ impl Cell {
     ) -> Pin<Box<dyn Future<Output = Result<Cell, StartError>> + Send>> {
         Box::pin(async move {
             config.check()?;
-            let mut repairs = 0..MAX_REPAIRS;
+            let (mut repairs, mut leader) = (0..MAX_REPAIRS, None);
             loop {
                 let error = match start(config.clone(), world.clone(), spans.clone(), gauge.clone()).await {
                     Ok(cell) => return Ok(cell),
                     Err(error) => error,
                 };
-                match (&error, &gauge) {
-                    (StartError::Snapshot(cause), Some(gauge))
+                match (&error, &gauge, leader.take()) {
+                    (StartError::Snapshot(cause), Some(gauge), _)
                         if cause.kind() == io::ErrorKind::OutOfMemory =>
                     {
                         repair::wait_until_data_fits(&config, &world, gauge).await?;
                     }
-                    _ if repairs.next().is_some() => repair::heal(&config, &world, error).await?,
+                    (.., Some(leader)) => repair::give_up_data(&config, &world, error, leader).await?,
+                    // The next start reads everything once more before any data is given up.
+                    _ if repairs.next().is_some() => leader = repair::heal(&config, &world, error).await?,
                     _ => return Err(error),
                 }
             }
@@ -249,6 +251,8 @@ async fn build(
         machine: Arc::clone(&machine),
         inherited_index,
         gossip: Gossip::default(),
+        folder: Mutex::new(folder.entrance().is_none().then(|| folder.id())),
+        is_superseded: watch::Sender::default(),
         leader_priority: DEFAULT_PRIORITY.into(),
         link_changes: Notify::new(),
     };
@@ -294,6 +298,7 @@ async fn build(
         repairs: Mutex::new(repairs),
         folder_trouble: Mutex::default(),
         replace_after: Mutex::new(REPLACE_AFTER),
+        outlook: Mutex::default(),
     });
     let (caches, incoming, outgoing) = CacheLinks::new(replica.id());
     let cell = services(&replica, Participation::new(entrance, experienced), peer_address, caches);

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use super::Inner;
 use crate::caches::Relay;
 use crate::leader::{close_handles, end_lock_delays, expire_sessions, set_capacity};
-use crate::membership::{enter_cell, raise_version_when_possible, reconcile, use_spares};
+use crate::membership::{end_if_superseded, enter_cell, raise_version_when_possible, reconcile, use_spares};
 use crate::peer_service::{PeerService, serve};
 use crate::raft::{Leadership, defragment};
 use crate::replica::Replica;
@@ -81,6 +81,7 @@ impl Tasks {
             spawn("joining", enter_cell(replica(), participation(), entrance).boxed());
         }
         spawn("membership", reconcile(replica(), participation(), reconfiguration()).boxed());
+        spawn("an earlier folder", end_if_superseded(replica()).boxed());
         spawn("spares", use_spares(replica(), reconfiguration()).boxed());
 
         spawn("the scrub", scrub(replica(), participation()).boxed());

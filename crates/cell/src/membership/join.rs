@@ -54,6 +54,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
+use super::folders::begin_life;
 use super::participation::{Part, Participation};
 use super::reconfigure::{CATCH_UP_LIMIT, CHANGE_LIMIT};
 use super::versions::supported;
@@ -96,6 +97,7 @@ pub(crate) async fn enter_cell(replica: Arc<Replica>, participation: Arc<Partici
         tracing::error!(%error, "this replica has joined its cell but cannot record that on its disk; it continues without voting");
         sleep(REMIND_EVERY).await;
     }
+    *replica.network.links.local.folder.lock() = Some(replica.folder.id());
     participation.set(Part::Full);
     replica.elections.vitals.allow_standing(true);
     tracing::info!(?entrance, "this replica now takes part in its cell");
@@ -256,11 +258,13 @@ pub(super) async fn is_removed(replica: &Replica, participation: &Participation)
 }
 
 /// Has the leader take away the vote of this replica and give it back.
-async fn be_replaced(replica: &Replica, participation: &Participation) -> Result<(), Refused> {
+async fn be_replaced(replica: &Arc<Replica>, participation: &Participation) -> Result<(), Refused> {
     tracing::warn!("this replica is being replaced: it does not vote until the others have repaired it");
     participation.set(Part::None(Entrance::Replacing));
     loop {
-        let ReadmitReply { term, leader } = ask_members(replica, participation, Phase::Leave).await?;
+        let reply @ ReadmitReply { term, leader, .. } =
+            ask_members(replica, participation, Phase::Leave).await?;
+        begin_life(replica, reply).await;
         participation.set(Part::Following { term, leader });
         tracing::info!(term, leader, "the leader is adding this replica again; catching up");
         match ask_members(replica, participation, Phase::Join).await {
@@ -272,7 +276,7 @@ async fn be_replaced(replica: &Replica, participation: &Participation) -> Result
 }
 
 /// Waits until this replica is a learner, and follows the leader that says so.
-async fn join(replica: &Replica, participation: &Participation) -> Result<(), Refused> {
+async fn join(replica: &Arc<Replica>, participation: &Participation) -> Result<(), Refused> {
     // A leader let it in before it was started again. Until then it follows nobody, and its log is empty.
     if participation.has_taken_part(&replica.raft) {
         return Ok(());
@@ -295,10 +299,11 @@ async fn join(replica: &Replica, participation: &Participation) -> Result<(), Re
             // request, but it is not needed any more.
             ask_members(replica, participation, Phase::Begin).await
         };
-        let ReadmitReply { term, leader } = tokio::select! {
+        let reply @ ReadmitReply { term, leader, .. } = tokio::select! {
             () = followed => return Ok(()),
             reply = asked => reply?,
         };
+        begin_life(replica, reply).await;
         begun = Some((term, leader));
         participation.set(Part::Following { term, leader });
     }

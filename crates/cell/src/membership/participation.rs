@@ -2,15 +2,18 @@
 //! `membership::join` explains why.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::VoteOf;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tonic::Status;
 
 use crate::consensus::{ReplicaId, TypeConfig};
+use crate::peers::{PROBE_INTERVAL, UNLINKED_LIMIT};
 use crate::raft::CellRaft;
 use crate::storage::data_folder::Entrance;
 
@@ -43,6 +46,8 @@ pub(crate) struct Participation {
     attempt: AtomicU64,
     /// Where another replica answers under this one's number.
     original: Mutex<Option<String>>,
+    /// When a copy of this replica last called, and from where.
+    copy: Mutex<Option<(Instant, Option<IpAddr>)>>,
 }
 
 impl Participation {
@@ -57,6 +62,7 @@ impl Participation {
             waits_for: Mutex::default(),
             attempt: AtomicU64::new(0),
             original: Mutex::default(),
+            copy: Mutex::default(),
         }
     }
 
@@ -108,6 +114,27 @@ impl Participation {
         self.original.lock().is_some()
     }
 
+    pub(crate) fn note_copy(&self, from: Option<IpAddr>) {
+        *self.copy.lock() = Some((Instant::now(), from));
+    }
+
+    /// For the status: that a copy of this replica runs somewhere.
+    pub(crate) fn copy(&self) -> Option<String> {
+        let (_, from) = self.copy.lock().filter(|(at, _)| at.elapsed() < PROBE_INTERVAL + UNLINKED_LIMIT)?;
+        let from = from.map_or_else(|| "another machine".to_owned(), |ip| ip.to_canonical().to_string());
+        Some(format!(
+            "a process that calls from {from} runs on a copy of this replica's data folder: stop that process"
+        ))
+    }
+
+    /// The others may find a copy when they look for the original.
+    fn check_is_original(&self) -> Result<(), Status> {
+        match self.stands_aside() {
+            true => Err(Status::unavailable("this replica runs on a copy of the data folder of another")),
+            false => Ok(()),
+        }
+    }
+
     pub(super) fn set_waits_for(&self, what: String) {
         *self.waits_for.lock() = what;
     }
@@ -120,7 +147,7 @@ impl Participation {
     pub(crate) fn check_voting(&self) -> Result<(), Status> {
         self.note_call();
         match self.is_full() {
-            true => Ok(()),
+            true => self.check_is_original(),
             false => Err(Status::unavailable("this replica has not joined its cell yet and does not vote")),
         }
     }
@@ -132,7 +159,7 @@ impl Participation {
             Part::None(_) => Err(Status::unavailable(
                 "this replica has not joined its cell yet and does not follow a leader",
             )),
-            _ => Ok(()),
+            _ => self.check_is_original(),
         }
     }
 
@@ -161,8 +188,7 @@ impl Participation {
         match *self.part.lock() {
             Part::Full => self.original.lock().as_ref().map_or_else(String::new, |address| {
                 format!(
-                    "runs on a copy of the data folder of the replica at {address}, and does not take part \
-                     while the original responds"
+                    "runs on a copy of the data folder of the replica at {address}, and does not take part"
                 )
             }),
             Part::None(Entrance::Founding) => {

@@ -27,12 +27,16 @@ pub(crate) async fn reconcile(
     participation: Arc<Participation>,
     reconfiguration: Arc<Reconfiguration>,
 ) {
-    // `enter_cell` lets the others stand for election.
-    if participation.is_full() {
-        stand_aside_for_original(&replica, &participation).await;
-    }
+    let seeking = async {
+        // `enter_cell` lets the others stand for election.
+        if participation.is_full() {
+            stand_aside_for_original(&replica, &participation).await;
+        }
+        std::future::pending().await
+    };
     tokio::select! {
         biased;
+        () = seeking => {}
         () = follow_members(&replica, &participation) => {}
         () = while_leading(replica.leadership.clone(), |_| finish_changes(&reconfiguration)) => {}
     }
@@ -46,8 +50,7 @@ async fn follow_members(replica: &Arc<Replica>, participation: &Participation) {
         if let Ok(Err(_)) = timeout(TICK, metrics.changed()).await {
             return;
         }
-        // The leader may be one that only the copied log names.
-        if replica.leadership.borrow().leader.is_some() && !participation.stands_aside() {
+        if replica.leadership.borrow().leader.is_some() {
             lonely_since = None;
             continue;
         }
@@ -59,7 +62,6 @@ async fn follow_members(replica: &Arc<Replica>, participation: &Participation) {
                 return replica
                     .end_as_removed(format!("replica {id} was removed from the cell {name} permanently"));
             }
-            stand_aside_for_original(replica, participation).await;
         }
     }
 }

@@ -41,8 +41,7 @@ use crate::caches::{CacheLinks, answer_relayed};
 use crate::consensus::{ReplicaId, TypeConfig};
 use crate::election::Elections;
 use crate::membership::{
-    Change, Participation, Reconfiguration, Standing, begin_readmission, end_readmission, refusal,
-    waits_to_enter,
+    Change, Participation, Reconfiguration, Standing, begin_readmission, refusal, waits_to_enter,
 };
 use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
 use crate::peers::{Body, Local, PeerNetwork, Reports};
@@ -318,9 +317,9 @@ impl PeerApi for PeerService {
                 reconfiguration.restart_voter(replica, waits()).await?
             }
             Phase::Join => {
-                let reply = reconfiguration.restore_vote(replica, waits()).await?;
-                end_readmission(&self.replica, replica);
-                reply
+                // The answer has the id of the new folder.
+                self.network.links.to(replica).iter().for_each(|link| link.probe_now());
+                reconfiguration.restore_vote(replica, waits()).await?
             }
             Phase::Begin => reconfiguration.restart_learner(replica, waits()).await?,
             Phase::Unspecified => return Err(Status::invalid_argument("the readmission has no phase")),
@@ -347,6 +346,11 @@ impl PeerApi for PeerService {
         let (participation, reconfiguration) = (&self.participation, &self.reconfiguration);
         if request.new && request.replica != self.network.replica {
             participation.note_question(request.replica);
+        }
+        if request.replica == self.network.replica
+            && request.seeks_itself.is_some_and(|it| it != participation.attempt())
+        {
+            participation.note_copy(caller.map(|caller| caller.ip()));
         }
         let has_taken_part = participation.has_taken_part(&self.raft);
         let may_be_new = participation.is_full() || participation.is_establishing();

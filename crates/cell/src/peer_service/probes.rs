@@ -26,6 +26,9 @@ impl PeerService {
                 caller.filter(|_| request.peer_address.is_empty()).map(|caller| caller.ip().to_string());
             return Err(gossip.refuse_namesake(from.as_ref().unwrap_or(&request.peer_address), refusal));
         }
+        if request.to == *replica {
+            links.local.check_folder(request.newest_folder)?;
+        }
         if request.replica != *replica {
             self.participation.note_call();
         }
@@ -61,6 +64,8 @@ impl PeerService {
             backups: backups.map(Into::into),
             leader_priority: Some(links.local.priority()).filter(|it| *it != DEFAULT_PRIORITY).map(u32::from),
             applies_late: view.applies_late(),
+            folder: self.replica.folder.id(),
+            newest_folder: links.local.newest_folder_of(request.replica),
             scans_state: view.state.is_scanned,
             next_to_apply: Some(links.local.machine.next_index()),
             ..IntroduceReply::default()

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use bramah_machine::internal::roster;
 use bramah_machine::planted::{self, Bug};
 use bramah_wire::transport::{self, Listener, Stream, Timeouts, Transport};
 use bramah_wire::v1::peer_client::PeerClient;
@@ -47,6 +48,10 @@ pub(crate) struct Local {
     /// The last entry of the log that this process found on its disk.
     pub(crate) inherited_index: u64,
     pub(crate) gossip: Gossip,
+    /// The id of the data folder, once the replica takes part with it.
+    pub(crate) folder: Mutex<Option<u64>>,
+    /// Whether a member knows a later folder of this replica.
+    pub(crate) is_superseded: watch::Sender<bool>,
     pub(crate) leader_priority: AtomicU8,
     /// Notified when a link comes up, goes down, or is refused. Only one task may wait for this.
     pub(crate) link_changes: Notify,
@@ -67,6 +72,19 @@ impl Local {
     /// The id of this replica's history; 0 if it has none yet.
     pub(crate) fn history(&self) -> u64 {
         self.machine.read(|state| state.history().id)
+    }
+
+    pub(crate) fn newest_folder_of(&self, member: ReplicaId) -> u64 {
+        self.machine.read(roster).folders.get(&member).copied().unwrap_or_default()
+    }
+
+    /// Refuses a connection with a member that knows a later folder of this replica (guarantee G-21).
+    pub(crate) fn check_folder(&self, newest: u64) -> Result<(), Status> {
+        if self.folder.lock().is_none_or(|own| own >= newest) || planted::is(Bug::EarlierFolderVotes) {
+            return Ok(());
+        }
+        self.is_superseded.send_replace(true);
+        Err(Status::aborted(format!("replica {} runs on an earlier data folder", self.config.replica)))
     }
 
     /// The timeout for a call on a link without delay.
@@ -191,6 +209,9 @@ impl Connection {
             peer_address: own.map(|(_, member)| member.peer_address.clone()).unwrap_or_default(),
             padding: padding.into(),
             history: local.history(),
+            to: self.member,
+            newest_folder: local.newest_folder_of(self.member),
+            seeks_itself: None,
         };
         let began = Instant::now();
         let answer = timeout(limit, PeerClient::new(self.channel.clone()).introduce(request)).await;
@@ -199,6 +220,7 @@ impl Connection {
             let message = format!("this is replica {}, not replica {}", reply.replica, self.member);
             return Err(Failure::Stranger(Status::failed_precondition(message)));
         }
+        local.check_folder(reply.newest_folder)?;
         Ok(Probed { reply, round_trip: began.elapsed() })
     }
 

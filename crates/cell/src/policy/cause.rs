@@ -69,7 +69,10 @@ pub(crate) enum Motive {
 /// What keeps a replica from taking entries as fast as it should.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Ailment {
-    #[error("the disk is full: it has {free} bytes free and needs {needed}")]
+    #[error("{}", match free < needed {
+        true => format!("the disk is full: it has {free} bytes free and needs {needed}"),
+        false => "the log cannot grow now, although the disk is not known to be full: the replica's log says why".to_owned(),
+    })]
     FullDisk { free: u64, needed: u64 },
     #[error("the disk is slow: the log has been waiting for {} ms", .wait.as_millis())]
     SlowDisk { wait: Duration, sync: Duration },

@@ -56,6 +56,11 @@ pub(super) const COST_MARGIN: Duration = Duration::from_millis(30);
 /// stays below the delay at which a leader resigns.
 pub(super) const PRIORITY_MARGIN: Duration = Duration::from_millis(150);
 
+// Spares.
+
+/// A spare needs one part in this many of the cell's capacity. A machine of half the size is still better than no voter.
+pub(super) const SPARE_CAPACITY_SHARE: u64 = 3;
+
 // Serving.
 
 /// How long a problem must last to be an outage, beyond the time for an election. After [`HANG`] it is a lasting one.

@@ -1,4 +1,5 @@
-//! Decides whether a replica leads, hands over, resigns, campaigns or serves, and when it writes a snapshot.
+//! Decides whether a replica leads, hands over, resigns, campaigns or serves, when it writes a snapshot, and when a spare
+//! takes over.
 //!
 //! [`Policy::decide`] gets one [`View`] of the members and returns a [`Verdict`]. The module has no I/O, clock, lock or
 //! randomness, and does not know openraft, so the scripts in `testdata` test every rule without a cell. Safety depends on
@@ -14,6 +15,7 @@ mod leader;
 mod follower;
 mod serving;
 mod background;
+mod spares;
 #[cfg(test)]
 mod tests;
 
@@ -32,6 +34,8 @@ use self::leader::Tenure;
 pub(crate) use self::limits::{LARGE_BYTES, SEGMENT_SHARE, STATE_SHARE};
 use self::limits::{PROBATION, REPORT_AGE};
 use self::serving::Outages;
+pub(crate) use self::spares::{Absences, Reserve, is_dead};
+pub use self::spares::{Countdown, Harm, Outlook};
 pub(crate) use self::verdict::{Action, Stance, Verdict};
 pub use self::verdict::{Hindrance, Serving};
 pub(crate) use self::view::{Disk, Heard, Log, Peer, Role, State, View};

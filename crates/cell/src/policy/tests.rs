@@ -14,6 +14,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::{env, fs};
 
+use bramah_machine::internal::Standby;
 use bramah_wire::v1::IntroduceReply;
 
 use super::*;
@@ -29,6 +30,8 @@ struct Script {
     progresses: bool,
     answers_probes: bool,
     said: Vec<String>,
+    reserve: Reserve,
+    absences: Absences,
 }
 
 fn duration(text: &str) -> Duration {
@@ -89,6 +92,13 @@ impl Script {
                 let heard = |id| Heard { id, is_connected: true, ..Heard::default() };
                 view.leader = leader.filter(|id| *id != view.id).map(heard);
             }
+            ("self", "spare" | "readmitted") => {
+                view.voter_sets[0].remove(&number(value));
+                let role = if key == "spare" { Standby::Spare } else { Standby::Readmitted { voters: 3 } };
+                self.reserve.standbys.push((number(value), role));
+            }
+            ("self", "replace_after") => self.reserve.replace_after = time(),
+            ("self", "capacity") => self.reserve.capacity = Some(number(value)),
             ("self", "hears") => self.hears = yes,
             ("self", "connected") => view.leader.as_mut().unwrap().is_connected = yes,
             ("self", "resigned") => view.leader.as_mut().unwrap().has_resigned = yes,
@@ -155,7 +165,17 @@ impl Script {
         let began = self.view.now;
         loop {
             let (verdict, actions) = self.policy.decide(&self.view);
-            let now = self.describe(&verdict, &actions);
+            let mut now = self.describe(&verdict, &actions);
+            self.reserve.has_leader = verdict.stance.leader(self.view.id).is_ok();
+            let Outlook { countdown, harmful, missing_votes } =
+                self.absences.decide(&self.view, &self.reserve);
+            now.extend(
+                countdown
+                    .filter(|it| it.left.is_zero())
+                    .map(|it| format!("replace {} by {}", it.old, it.new)),
+            );
+            now.extend(harmful.iter().map(|(id, harm)| format!("pass over {id}: {harm}")));
+            now.extend(missing_votes.iter().map(|id| format!("the vote of {id} is missing")));
             for line in now.iter().filter(|line| !self.said.contains(line)) {
                 writeln!(output, "    {:?}: {line}", self.view.now - began).unwrap();
             }
@@ -253,6 +273,8 @@ fn set_peer(peer: &mut Peer, key: &str, value: &str) {
         "isolated" => said.fit_to_commit = !yes,
         "was_slow" => said.disk_was_slow = yes,
         "throttled" => said.is_throttled = yes,
+        "capacity" => said.capacity_bytes = Some(number(value)),
+        "reaches" => said.fit_voters = value.split(',').map(number).collect(),
         "scans" => said.scans_state = yes,
         "next" => said.next_to_apply = Some(number(value)),
         _ => panic!("unknown key: {key}"),
@@ -305,4 +327,10 @@ fn a_replica_that_falls_behind_has_an_outage() {
 #[test]
 fn snapshots_bound_the_log() {
     check("snapshots");
+}
+
+/// Guarantee G-18.
+#[test]
+fn a_spare_acts_at_the_right_time() {
+    check("spares");
 }

@@ -46,13 +46,20 @@ const MEMORY_PAUSE: Duration = Duration::from_secs(2);
 
 /// How a damaged folder can be used again.
 enum Cure {
+    /// The disk has only failed for a while.
+    ReadAgain,
     Rebuilt,
     /// This leader can replace the replica.
     Replace(Box<IntroduceReply>),
 }
 
-/// Repairs the folder, if this error of a start is damage. Otherwise, or if nobody can help, it returns the error.
-pub(crate) async fn heal(config: &CellConfig, world: &World, error: StartError) -> Result<(), StartError> {
+/// Repairs the folder, if this error of a start is damage. Otherwise, or if nobody can help, it returns the error. If only
+/// [`give_up_data`] is left, it returns the leader for that.
+pub(crate) async fn heal(
+    config: &CellConfig,
+    world: &World,
+    error: StartError,
+) -> Result<Option<Box<IntroduceReply>>, StartError> {
     let Some(finding) = finding(&error) else { return Err(error) };
     tracing::error!("{finding}; repairing the data folder from the other members");
     let cure = match &error {
@@ -65,28 +72,48 @@ pub(crate) async fn heal(config: &CellConfig, world: &World, error: StartError) 
             while_serving(config, world, &remains, "it is repairing its data folder", cure).await?
         }
     };
-    let (shared, config, now_ms) = (Arc::clone(&world.disk), config.clone(), world.clock.now_ms());
-    let cure = cure.ok_or(error)?;
-    let finish = move || {
-        let done = match cure {
-            Cure::Rebuilt => "it was rebuilt from intact copies".to_owned(),
-            Cure::Replace(leader) => {
-                let entrance = match leader.standing() {
-                    Standing::Removed => return Err(StartError::RemovedReplica { replica: config.replica }),
-                    Standing::Learner => Entrance::Joining,
-                    _ => Entrance::Replacing,
-                };
-                let owner = Owner { cell: config.cell, cell_id: leader.cell_id, replica: config.replica };
-                let aside = DataFolder::set_aside(&*shared, &config.data, &owner, entrance)?;
-                let old = aside.map(|aside| format!("you may delete the old files in {aside}"));
-                let old = old.as_deref().unwrap_or("had no room to keep the old files");
-                format!("the replica has replaced its data, and {old}")
-            }
-        };
-        Repairs::of(&*shared, &config.data).add(&*shared, &config.data, now_ms, format!("{finding}; {done}"));
-        Ok(())
+    match cure.ok_or(error)? {
+        Cure::ReadAgain => tracing::warn!("the data folder can be read again, and needs no repair"),
+        Cure::Rebuilt => {
+            count(config, world, format!("{finding}; it was rebuilt from intact copies")).await?
+        }
+        Cure::Replace(leader) => return Ok(Some(leader)),
+    }
+    Ok(None)
+}
+
+/// Sets the files aside if this error of a start is damage, so that the replica enters the cell of this leader again.
+pub(crate) async fn give_up_data(
+    config: &CellConfig,
+    world: &World,
+    error: StartError,
+    leader: Box<IntroduceReply>,
+) -> Result<(), StartError> {
+    let Some(finding) = finding(&error) else { return Err(error) };
+    let entrance = match leader.standing() {
+        Standing::Removed => return Err(StartError::RemovedReplica { replica: config.replica }),
+        Standing::Learner => Entrance::Joining,
+        _ => Entrance::Replacing,
     };
-    disk::run(&world.disk, move || Ok(finish())).await.map_err(engine)?
+    let owner = Owner { cell: config.cell.clone(), cell_id: leader.cell_id, replica: config.replica };
+    let (shared, path) = (Arc::clone(&world.disk), config.data.clone());
+    let set_aside = move || Ok(DataFolder::set_aside(&*shared, &path, &owner, entrance));
+    let old = match disk::run(&world.disk, set_aside).await.map_err(engine)?? {
+        Some(aside) => format!("you may delete the old files in {aside}"),
+        None => "had no room to keep the old files".to_owned(),
+    };
+    count(config, world, format!("{finding}; the replica has replaced its data, and {old}")).await
+}
+
+async fn count(config: &CellConfig, world: &World, repair: String) -> Result<(), StartError> {
+    let (shared, path, now_ms) = (Arc::clone(&world.disk), config.data.clone(), world.clock.now_ms());
+    let add = move || Ok(Repairs::of(&*shared, &path).add(&*shared, &path, now_ms, repair));
+    disk::run(&world.disk, add).await.map(drop).map_err(engine)
+}
+
+async fn has_identity(config: &CellConfig, world: &World) -> bool {
+    let (shared, path) = (Arc::clone(&world.disk), config.data.clone());
+    matches!(disk::run(&world.disk, move || Ok(DataFolder::owner_of(&*shared, &path))).await, Ok(Ok(Some(_))))
 }
 
 /// What is damaged, if anything is.
@@ -118,6 +145,7 @@ async fn find_cure(
                 Ok(()) => return Some(Cure::Rebuilt),
                 Err(obstacle) => obstacle,
             },
+            None if has_identity(config, world).await => return Some(Cure::ReadAgain),
             None => rebuild::Obstacle::Forgotten,
         };
         // A long transfer does not count as waiting.

@@ -9,11 +9,12 @@ mod repairs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 pub(crate) use self::first_contents::EmptyFolder;
 pub use self::repairs::Repairs;
 pub use self::successor::Succession;
-use crate::storage::disk::{Access, Disk, Lock, advice, is_unreadable};
+use crate::storage::disk::{Access, Disk, Lock, Place, advice, is_unreadable};
 use crate::storage::log::{CONTROL_NAME, Identity, Log, LogError, LogOptions, Needed};
 use crate::storage::snapshots::SnapshotStore;
 
@@ -308,13 +309,17 @@ pub struct DataFolder {
     entrance: Option<Entrance>,
     /// The lock of a folder that was deleted and created again.
     later_lock: parking_lot::Mutex<Option<Arc<dyn Lock>>>,
+    /// Tells this folder from earlier ones of its replica (`membership::folders`).
+    id: AtomicU64,
+    /// Where the path led when the folder was opened or created again.
+    place: parking_lot::Mutex<Option<Place>>,
 }
 
 impl DataFolder {
     /// Returns the replica that the folder belongs to, or `None` if the folder is empty or missing. Takes no
     /// lock.
     pub fn owner_of(disk: &dyn Disk, path: &Path) -> Result<Option<Owner>, FolderError> {
-        Ok(find_identity(disk, path)?.map(|(owner, _)| owner))
+        Ok(find_identity(disk, path)?.map(|(owner, ..)| owner))
     }
 
     /// Locks the folder and checks that it belongs to this replica of this cell. An empty or missing folder
@@ -346,10 +351,10 @@ impl DataFolder {
         let lock = lock(&*disk, path)?;
         let known = find_identity(&*disk, path)?;
         match &known {
-            Some((found, stage)) => check_is_usable(path, found, *stage, owner.clone())?,
+            Some((found, stage, _)) => check_is_usable(path, found, *stage, owner.clone())?,
             None => check_is_empty(&*disk, path)?,
         }
-        let new = matches!(known, None | Some((_, Stage::New)));
+        let new = matches!(known, None | Some((_, Stage::New, _)));
         match sync_path(&*disk, path) {
             Err(error) if new => return Err(error),
             // The path was synced before the folder was first used. Directories above it may be on another
@@ -374,10 +379,12 @@ impl DataFolder {
             (marked, _) => marked,
         };
         if known.is_none() {
-            write_identity(&*disk, path, &owner, Stage::New)?;
+            write_identity(&*disk, path, &owner, Stage::New, 0)?;
         }
         close_to_others(&*disk, path);
         Ok(Self {
+            id: known.map_or(0, |(.., id)| id).into(),
+            place: disk.place(path).into(),
             disk,
             path: path.to_owned(),
             owner,
@@ -403,15 +410,30 @@ impl DataFolder {
         self.disk.sync_directory(&self.path)
     }
 
+    pub(crate) fn id(&self) -> u64 {
+        self.id.load(Ordering::Relaxed)
+    }
+
+    /// Blocks.
+    pub(crate) fn set_id(&self, id: u64) -> Result<(), FolderError> {
+        write_identity(&*self.disk, &self.path, &self.owner, Stage::InUse, id)?;
+        self.id.store(id, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn record(&self, stage: Stage) -> Result<(), FolderError> {
+        write_identity(&*self.disk, &self.path, &self.owner, stage, self.id())
+    }
+
     /// Records that the cell has removed the replica. The folder is never used again. Blocks.
     pub fn removed(&self) -> Result<(), FolderError> {
-        write_identity(&*self.disk, &self.path, &self.owner, Stage::Removed)
+        self.record(Stage::Removed)
     }
 
     /// Records that the replica's state was wrong after the entry `index`. The folder is never used again.
     /// Blocks.
     pub fn differs(&self, index: u64) -> Result<(), FolderError> {
-        write_identity(&*self.disk, &self.path, &self.owner, Stage::Differs(index))
+        self.record(Stage::Differs(index))
     }
 
     /// The text of the latest [`DataFolder::store_addresses`]. It is only a hint, so it is empty if it cannot be
@@ -456,7 +478,7 @@ impl DataFolder {
         let log =
             Log::open_part(self.disk.clone(), &folder, self.identity(), options, self.new, guard, needed)?;
         if self.new {
-            let noted = write_identity(&*self.disk, &self.path, &self.owner, Stage::InUse);
+            let noted = self.record(Stage::InUse);
             noted.map_err(|error| LogError::Io {
                 doing: "note in",
                 path: self.path.join(IDENTITY),
@@ -601,25 +623,32 @@ fn replace_file(
     disk.sync_directory(folder)
 }
 
-fn write_identity(disk: &dyn Disk, folder: &Path, owner: &Owner, stage: Stage) -> Result<(), FolderError> {
+fn write_identity(
+    disk: &dyn Disk,
+    folder: &Path,
+    owner: &Owner,
+    stage: Stage,
+    id: u64,
+) -> Result<(), FolderError> {
     let path = folder.join(IDENTITY);
-    let text = encode(owner, stage);
+    let text = encode(owner, stage, id);
     replace_file(disk, folder, (IDENTITY_NEW, IDENTITY), &text).map_err(io_error("write", &path))
 }
 
 /// The format is text, so that people can read it. The last line is the checksum of the others.
-fn encode(owner: &Owner, stage: Stage) -> String {
+fn encode(owner: &Owner, stage: Stage, id: u64) -> String {
     let Owner { cell, cell_id, replica } = owner;
     let state = stage.text();
+    let id = if id > 0 { format!("folder id: {id}\n") } else { String::new() };
     let text = format!(
-        "bramah data folder\nformat: {FORMAT}\ncell: {cell}\ncell id: {cell_id:016x}\nreplica: {replica}\nstate: {state}\n"
+        "bramah data folder\nformat: {FORMAT}\ncell: {cell}\ncell id: {cell_id:016x}\nreplica: {replica}\nstate: {state}\n{id}"
     );
     let checksum = crc32c::crc32c(text.as_bytes());
     format!("{text}checksum: {checksum:08x}\n")
 }
 
 /// `None` if the folder or its identity file is missing.
-fn find_identity(disk: &dyn Disk, folder: &Path) -> Result<Option<(Owner, Stage)>, FolderError> {
+fn find_identity(disk: &dyn Disk, folder: &Path) -> Result<Option<(Owner, Stage, u64)>, FolderError> {
     match read_identity(disk, folder) {
         Err(error) if error.is_missing() => {
             let has_vote = disk.open(&folder.join(LOG).join(CONTROL_NAME), Access::Read).is_ok();
@@ -635,7 +664,8 @@ fn find_identity(disk: &dyn Disk, folder: &Path) -> Result<Option<(Owner, Stage)
     }
 }
 
-fn read_identity(disk: &dyn Disk, folder: &Path) -> Result<(Owner, Stage), FolderError> {
+/// The number is the id of the folder.
+fn read_identity(disk: &dyn Disk, folder: &Path) -> Result<(Owner, Stage, u64), FolderError> {
     let path = folder.join(IDENTITY);
     let damaged = |what: &str| FolderError::Damaged { path: path.clone(), what: what.to_owned() };
     let bytes = match read_small(disk, &path) {
@@ -665,7 +695,7 @@ fn read_identity(disk: &dyn Disk, folder: &Path) -> Result<(Owner, Stage), Folde
         replica: number(field("replica")?, 10)?,
     };
     let stage = Stage::of_text(field("state")?);
-    Ok((owner, stage))
+    Ok((owner, stage, field("folder id").map_or(Ok(0), |id| number(id, 10))?))
 }
 
 fn read_small(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {

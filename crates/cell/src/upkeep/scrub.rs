@@ -10,7 +10,6 @@ use tokio::time::sleep;
 use crate::config::Tuning;
 use crate::membership::Participation;
 use crate::replica::Replica;
-use crate::storage::data_folder::Repairs;
 use crate::storage::disk;
 use crate::storage::log::ScrubPosition;
 
@@ -59,6 +58,13 @@ async fn watch_files(replica: &Arc<Replica>, participation: &Participation) {
     let (mut finding, mut lost_identity): (Option<String>, _) = (None, false);
     loop {
         sleep(LOOK_EVERY).await;
+        if blocking(replica, |replica| replica.folder.is_displaced()).await == Some(true) {
+            let finding = format!(
+                "{} was mounted over, unmounted or exchanged while the replica ran",
+                replica.config.data.display()
+            );
+            return replica.end_as_outdated(finding, "Its newest data is in the folder that was there before. Mount the right volume, and start it again");
+        }
         let has_entered = participation.is_full();
         let restored = blocking(replica, move |replica| look(replica, has_entered)).await.flatten();
         let found = replica.log.take_finding().or(replica.network.snapshots.take_finding());
@@ -70,11 +76,9 @@ async fn watch_files(replica: &Arc<Replica>, participation: &Participation) {
         }
         if let Some(what) = finding.take_if(|_| damage.is_none()) {
             let was_deleted = std::mem::take(&mut lost_identity);
-            blocking(replica, move |Replica { world, config, repairs, .. }| {
-                let before = repairs.lock().clone();
-                let what = format!("{what}; it was rewritten from memory");
-                let after = before.add(&*world.disk, &config.data, world.clock.now_ms(), what);
-                *repairs.lock() = Repairs { was_deleted, ..after };
+            blocking(replica, move |replica| {
+                replica.count_repair(format!("{what}; it was rewritten from memory"));
+                replica.repairs.lock().was_deleted = was_deleted;
             })
             .await;
         }

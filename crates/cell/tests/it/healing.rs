@@ -33,7 +33,7 @@ fn files(folder: &Path, prefix: &str) -> Vec<PathBuf> {
 }
 
 /// Gives each replica a snapshot that no later one replaces by chance.
-async fn write_last_snapshots(trio: &mut Trio) {
+pub(crate) async fn write_last_snapshots(trio: &mut Trio) {
     write_much(trio.cell(1)).await;
     until("all have a snapshot", || trio.running().all(|id| trio.cell(id).status().purged_index > 0)).await;
     for id in 1..=3 {

@@ -24,6 +24,7 @@ mod paused;
 mod priorities;
 mod released;
 mod repair;
+mod folders;
 mod healing;
 mod replication;
 mod restarts;

@@ -60,6 +60,8 @@ pub enum MemberChange {
     SetAddress(MemberAddresses),
     /// Makes exactly these members the voters.
     Voters(Vec<u64>),
+    /// Keeps spares from taking over for this long from now, at most for 30 days. Zero ends a suspension.
+    SuspendSpares(Duration),
 }
 
 impl Client {
@@ -108,7 +110,11 @@ impl ClientBuilder {
         let request = v1::ChangeMembersRequest {
             deadline_ms: u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX).max(1),
             spare: matches!(change, MemberChange::AddSpare(_)),
-            change: Some(wire(change)),
+            suspend_spares_ms: match change {
+                MemberChange::SuspendSpares(time) => Some(time.as_millis().try_into().unwrap_or(u64::MAX)),
+                _ => None,
+            },
+            change: wire(change),
         };
         let request = self.token.sign(request).await.map_err(|message| Error::InvalidArgument { message })?;
         let mut client = link::client(channel);
@@ -124,9 +130,10 @@ impl ClientBuilder {
     }
 }
 
-fn wire(change: MemberChange) -> Wire {
+fn wire(change: MemberChange) -> Option<Wire> {
     let numbers = |replicas| v1::ReplicaNumbers { replicas };
-    match change {
+    Some(match change {
+        MemberChange::SuspendSpares(_) => return None,
         MemberChange::Add(member) | MemberChange::AddSpare(member) => Wire::Add(addresses(member)),
         MemberChange::Promote(ids) => Wire::Promote(numbers(ids)),
         MemberChange::Demote(ids) => Wire::Demote(numbers(ids)),
@@ -138,7 +145,7 @@ fn wire(change: MemberChange) -> Wire {
             let new = v1::MemberAddresses { replica: new, peer_address, client_address };
             Wire::Replace(v1::ReplaceMember { old, new: Some(new) })
         }
-    }
+    })
 }
 
 fn addresses(member: MemberAddresses) -> v1::MemberAddresses {

@@ -53,7 +53,9 @@ async fn sample(etcd: &Upstream, addresses: &[String], has_tls: bool) -> Result<
         let mut counts = Counts::default();
         for address in addresses {
             if let Err(why) = counts.add_from(&*etcd.transport, address, has_tls).await {
-                return Err(format!("the metrics of {address} cannot be read ({why})"));
+                return Err(format!(
+                    "the metrics of {address} cannot be read: {why}; if etcd serves them elsewhere, give --metrics"
+                ));
             }
         }
         samples.push(counts);

@@ -22,6 +22,6 @@ pub use bramah_machine::internal::moving::Phase;
 pub use cell_user::CellUser;
 pub use direct_clients::{direct_clients, is_used_by_cell, open_streams};
 pub use members::{address_of, advertised};
-pub use order::Order;
+pub use order::{Order, SwitchChecks};
 pub use standing::{Standing, abandon, block_writes, clean_up, is_prepared, standing};
 pub use upstream::{Failed, Login, Upstream, is_denial, unless};

@@ -17,11 +17,33 @@ pub enum Order {
     Finish { discard: bool, force: bool },
 }
 
+/// Further flags of a switch. They follow the order, where replicas of earlier releases ignore them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchChecks {
+    /// The standby need not keep up.
+    pub accepts_lag: bool,
+    /// Where the members serve their metrics, with `https://` for TLS. Empty: at their client addresses.
+    pub metrics: Vec<String>,
+}
+
+impl SwitchChecks {
+    /// The request for an order with these.
+    pub fn request(&self, order: &Order) -> pb::ImportRequest {
+        let step = postcard::to_stdvec(&(MARKER, order, self)).expect("an order can be encoded");
+        pb::ImportRequest { id: 0, step: step.into() }
+    }
+
+    /// Those in a request that has an order. The command of an earlier release has no flag with which to accept a lag.
+    pub fn of(request: &pb::ImportRequest) -> SwitchChecks {
+        let sent = postcard::from_bytes(&request.step).map(|(_, _, checks): (u8, Order, _)| checks);
+        sent.unwrap_or(SwitchChecks { accepts_lag: true, metrics: Vec::new() })
+    }
+}
+
 impl Order {
     /// The request that carries it.
     pub fn request(&self) -> pb::ImportRequest {
-        let step = postcard::to_stdvec(&(MARKER, self)).expect("an order can be encoded");
-        pb::ImportRequest { id: 0, step: step.into() }
+        SwitchChecks::default().request(self)
     }
 
     /// The order in a request, unless that is a step of an import.

@@ -37,6 +37,10 @@ const SLOW_HASH: Status = Status::of(
     "etcd did not store a password in time; if it runs with a raised --bcrypt-cost, lower that",
 );
 
+/// etcd has no codes for these passing errors, which come with a hand-over and with the removal of a member.
+const PROPOSAL_DROPPED: Status = Status::of(Code::Unknown, "raft proposal dropped");
+const RAFT_STOPPED: Status = Status::of(Code::Unknown, "raft: stopped");
+
 /// A user and its password. `None` relies on the client certificate.
 pub type Login = Option<(String, String)>;
 
@@ -267,6 +271,13 @@ impl Upstream {
         self.first_to_answer(0).await.map(drop)
     }
 
+    /// The same with each member.
+    pub async fn probe_all(&self) -> Result<(), Status> {
+        let probe =
+            |member| async move { self.connect(member).await.map_err(|why| self.unusable(member, &why)) };
+        futures_util::future::try_join_all((0..self.addresses.len()).map(probe)).await.map(drop)
+    }
+
     /// The time of the fastest of a few calls that a member answers alone.
     pub async fn round_trip(&self) -> Result<Duration, Status> {
         let mut fastest = Duration::MAX;
@@ -295,8 +306,13 @@ impl Upstream {
         if is_outdated(&status) && client.token.as_ref().is_some_and(|it| it.to_str().is_ok_and(is_simple)) {
             return Failed::NotDone(status);
         }
+        if status == PROPOSAL_DROPPED {
+            return Failed::NotDone(status);
+        }
         let is_denied = is_denial(&status);
-        if !is_denied && !matches!(status.code, Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
+        if !is_denied
+            && status != RAFT_STOPPED
+            && !matches!(status.code, Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
         {
             return Failed::Refused(status);
         }

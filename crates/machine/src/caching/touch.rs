@@ -106,6 +106,7 @@ impl<'a> Collector<'a> {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
+            | Op::NoteMembers(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => {}

@@ -6,7 +6,7 @@ use super::access::{Access, Token};
 use super::auth::AuthChange;
 use super::error::Error;
 use super::leases::{LEASE_BYTES, MAX_TTL};
-use super::link::Phase;
+use super::link::{InCharge, Phase};
 use super::mirrored::prefixes;
 use super::records::{Record, Totals};
 use super::store::Store;
@@ -236,7 +236,7 @@ impl Keyspace {
             return None;
         }
         if let Operation::Upkeep { ends_leases, .. } = &mut operation {
-            *ends_leases &= around.moving.is_none_or(Phase::is_writable);
+            *ends_leases &= InCharge::during(around.moving).is_cell();
         }
         let is_renewal = matches!(operation, Operation::Renew(_));
         let is_full = self.alarms.iter().any(|alarm| !alarm.is_corruption);
@@ -256,8 +256,7 @@ impl Keyspace {
             && next == self.store.revision + 1
             && around.sharing.version >= HISTORY_VERSION
             && !self.is_importing()
-            // etcd could not repeat such a revision.
-            && around.moving.is_none_or(|phase| phase == Phase::Alone)
+            && InCharge::during(around.moving).is_cell_alone()
         {
             self.store.revision = next;
         }

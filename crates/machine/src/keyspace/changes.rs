@@ -54,6 +54,17 @@ impl Change {
     }
 }
 
+/// The oldest revision whose keys and successors a store still has, although clients may see it as compacted.
+pub fn oldest_kept(store: &Store) -> i64 {
+    let unswept = store.unswept().next().map(|first| first.revision - i64::from(first.index == 0));
+    store.compacted().min(unswept.unwrap_or(i64::MAX))
+}
+
+/// Whether a store still has versions that its last compaction is going to free.
+pub fn has_held_history(store: &Store) -> bool {
+    store.unswept().next().is_some_and(|first| first.revision < store.compacted())
+}
+
 /// The changes of single keys that followed a readable revision, as few operations. `has_ended` says whether they may stand for the
 /// revocation of a lease that all these keys had.
 pub fn condensed(

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::move_cause::{self, MoveCause};
+
 /// The etcd with which the keyspace is linked. The order of the fields is part of the durable format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
@@ -16,16 +18,19 @@ pub struct Link {
     pub turn: u64,
     /// The revision of etcd's Auth at which it was equal to that of the cell.
     pub auth_revision: u64,
-    /// Why the cell itself has entered this phase, or empty.
-    pub why: String,
+    /// Why the cell itself has entered this phase.
+    #[serde(with = "move_cause")]
+    pub why: Option<MoveCause>,
     /// The last revision that the leader has seen in etcd. After a restore, the last one of the backup.
     pub reached: i64,
-    /// Why the leader makes no progress, or empty.
-    pub trouble: String,
+    /// Why the leader makes no progress.
+    #[serde(with = "move_cause")]
+    pub trouble: Option<MoveCause>,
     /// The last revision at which both sides were equal, or 0.
     pub compared: i64,
-    /// The first difference between them, or empty.
-    pub difference: String,
+    /// The first difference between them.
+    #[serde(with = "move_cause")]
+    pub difference: Option<MoveCause>,
     /// The longest time to live that a lock may have under cell version 6.
     pub lock_ttl: i64,
     /// The addresses that the members advertised when the leader last asked. The operator may have given another for one of them.
@@ -60,8 +65,50 @@ impl Link {
 
     /// Whether the keyspace is known not to show what clients have written.
     pub fn is_stale(&self) -> bool {
-        self.phase.is_closed()
-            || (self.phase.may_be_stale() && !(self.trouble.is_empty() && self.difference.is_empty()))
+        let follows = matches!(self.trouble, None | Some(MoveCause::Alarms(_))) && self.difference.is_none();
+        self.phase.is_closed() || (self.phase.may_be_stale() && !follows)
+    }
+}
+
+/// Which side answers for the keyspace. This is all that code outside the move knows of its phases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "internal; a front end must handle each new variant")]
+pub enum InCharge {
+    /// There is no move.
+    Cell,
+    /// The cell has taken over, and the move is not finished.
+    CellOnTrial {
+        /// Whether etcd has to repeat each revision.
+        has_standby: bool,
+    },
+    /// The keyspace is a copy, and calls are passed on.
+    Etcd,
+    /// Either side may be in charge in a moment, so writes wait.
+    Undecided,
+    /// The keyspace is closed.
+    Nobody,
+}
+
+impl InCharge {
+    pub(crate) fn during(phase: Option<Phase>) -> InCharge {
+        use Phase::*;
+        match phase {
+            None => InCharge::Cell,
+            Some(Leading | Alone) => InCharge::CellOnTrial { has_standby: phase == Some(Leading) },
+            Some(Following | Preparing | Switching | Opening) => InCharge::Etcd,
+            Some(Draining | Returning) => InCharge::Undecided,
+            Some(Copying | Restored | Discarded | Unfenced) => InCharge::Nobody,
+        }
+    }
+
+    /// Whether the keyspace changes by itself.
+    pub fn is_cell(self) -> bool {
+        matches!(self, InCharge::Cell | InCharge::CellOnTrial { .. })
+    }
+
+    /// Whether it may also make revisions that etcd could not repeat.
+    pub fn is_cell_alone(self) -> bool {
+        matches!(self, InCharge::Cell | InCharge::CellOnTrial { has_standby: false })
     }
 }
 
@@ -98,7 +145,7 @@ pub enum Phase {
 impl Phase {
     /// Whether calls go to etcd.
     pub fn is_at_etcd(self) -> bool {
-        matches!(self, Phase::Following | Phase::Preparing | Phase::Switching | Phase::Opening)
+        InCharge::during(Some(self)) == InCharge::Etcd
     }
 
     /// Whether calls wait, because the side in charge is about to change.
@@ -113,12 +160,12 @@ impl Phase {
 
     /// Whether the keyspace changes by itself, as without a link.
     pub fn is_writable(self) -> bool {
-        matches!(self, Phase::Leading | Phase::Alone)
+        InCharge::during(Some(self)).is_cell()
     }
 
     /// Whether clients cannot use the keyspace at all.
     pub fn is_closed(self) -> bool {
-        matches!(self, Phase::Copying | Phase::Restored | Phase::Discarded | Phase::Unfenced)
+        InCharge::during(Some(self)) == InCharge::Nobody
     }
 
     /// Whether the keyspace has no copy yet, or no longer.

@@ -17,6 +17,7 @@ mod txn;
 mod records;
 mod mirrored;
 pub(crate) mod changes;
+pub(crate) mod move_cause;
 pub(crate) mod link;
 mod call;
 mod contested;

@@ -33,6 +33,8 @@ pub struct Store {
     leased: OrdSet<(i64, Bytes)>,
     pub(crate) revision: i64,
     pub(crate) compacted: i64,
+    /// Sweeping stops at this revision, for a standby etcd. It is derived from the rest of the state.
+    pub(crate) held_from: Option<i64>,
     /// How many changes the command that is being applied has made.
     changes: u64,
     live_bytes: u64,
@@ -69,6 +71,7 @@ impl Default for Store {
             leased: OrdSet::new(),
             revision: 1,
             compacted: -1,
+            held_from: None,
             changes: 0,
             live_bytes: 0,
             bytes: 0,
@@ -109,7 +112,7 @@ impl Store {
             let Version { revision, .. } = *logged.version;
             let too_eager = planted::is(Bug::DeletionCompactedAway) || planted::is(Bug::RevisionFalls);
             // The changes of the compacted revision itself stay, because a watch may begin there.
-            revision < self.compacted
+            revision < self.compacted.min(self.held_from.unwrap_or(i64::MAX))
                 || (too_eager && revision == self.compacted && logged.version.is_deletion())
         })
     }
@@ -412,6 +415,7 @@ impl Store {
     /// Compacts up to a revision, or as far as possible, and frees the memory at once.
     pub(crate) fn drop_history(&mut self, revision: i64) {
         self.compacted = self.compacted.max(revision.min(self.revision));
+        self.held_from = None;
         self.sweep(usize::MAX);
     }
 

@@ -21,6 +21,7 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::RecordLapses(_)
         | Op::BeginTimeline(_)
         | Op::SetSpare(_)
+        | Op::NoteMembers(_)
         | Op::NoteProgress(_)
         | Op::Move(_)
         | Op::LiftFence(_)
@@ -37,6 +38,7 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::RecordLapses(_)
         | Op::BeginTimeline(_)
         | Op::SetSpare(_)
+        | Op::NoteMembers(_)
         | Op::NoteProgress(_)
         | Op::Move(_)
         | Op::LiftFence(_) => Ok(()),
@@ -130,6 +132,7 @@ impl Permissions<'_> {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
+            | Op::NoteMembers(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => Ok(()),
@@ -150,6 +153,7 @@ impl Permissions<'_> {
             | Op::RecordLapses(_)
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
+            | Op::NoteMembers(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => self.permit_op(op),

@@ -10,7 +10,9 @@ use super::SnapshotError;
 use super::records::{RecordReader, RecordWriter};
 use crate::embargo::Embargo;
 use crate::keyspace::link::{Link, Phase};
+use crate::keyspace::move_cause::MoveCause;
 use crate::lock::HandleKey;
+use crate::state::Roster;
 use crate::version::EMBARGO_VERSION;
 use crate::{Path, State, disguise};
 
@@ -25,16 +27,23 @@ pub(super) enum Addition {
     StandbyEnded,
     Permits(HandleKey, NonZeroU32),
     Owner(HandleKey, Arc<str>),
+    Roster(Roster),
+    /// The causes in the record of a move, which itself has only those that are texts.
+    MoveCauses([Option<MoveCause>; 3]),
 }
 
 fn of(state: &State) -> Vec<Addition> {
     let embargoes = state.embargoes.iter().cloned().map(Addition::Embargo);
+    let causes =
+        state.etcd_link().map(|link| [&link.why, &link.trouble, &link.difference].map(Option::clone));
     embargoes
         .chain(state.moved.iter().cloned().map(Addition::Moved))
         .chain(state.tree.quotas.is_limited_by_disk.then_some(Addition::DiskLimit))
         .chain(state.etcd_link().filter(|link| link.was_alone).map(|_| Addition::StandbyEnded))
         .chain(state.handles.permits.iter().map(|((_, who), permits)| Addition::Permits(*who, *permits)))
         .chain(state.handles.owners.iter().map(|(who, owner)| Addition::Owner(*who, Arc::clone(owner))))
+        .chain((*state.roster != Roster::default()).then(|| Addition::Roster(Roster::clone(&state.roster))))
+        .chain(causes.filter(|causes| causes.iter().any(Option::is_some)).map(Addition::MoveCauses))
         .collect()
 }
 
@@ -47,6 +56,12 @@ fn add(state: &mut State, addition: Addition) {
             state.handles.permits.extend(handle.map(|handle| ((handle.instance, who), permits)));
         }
         Addition::Owner(who, owner) => drop(state.handles.owners.insert(who, owner)),
+        Addition::Roster(roster) => state.roster = Arc::new(roster),
+        Addition::MoveCauses([why, trouble, difference]) => {
+            state.etcd_link = state
+                .etcd_link()
+                .map(|link| Arc::new(Link { why, trouble, difference, ..Link::clone(link) }));
+        }
         Addition::DiskLimit => state.tree.quotas.is_limited_by_disk = true,
         Addition::StandbyEnded => {
             let link = state.etcd_link().filter(|link| link.phase == Phase::Returning);
@@ -79,6 +94,7 @@ pub(super) fn restore(state: &mut State, additions: Vec<Addition>) -> Result<(),
         return Ok(());
     }
     additions.iter().for_each(|addition| add(state, addition.clone()));
+    state.hold_history();
     // Each state has exactly one encoding.
     if of(state) == additions {
         Ok(())

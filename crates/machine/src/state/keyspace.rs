@@ -1,9 +1,10 @@
 //! The keyspace as a part of the state: it shares the ACLs, the quota and the time of the cell.
 
 use super::State;
+use super::moving::in_charge;
 use crate::acl::Principal;
 use crate::embargo::{Cause, Embargo, Notice};
-use crate::keyspace::link::Phase;
+use crate::keyspace::link::InCharge;
 use crate::keyspace::{
     ACL, Access, Call, DEFAULT_QUOTA_BYTES, Effects, Error, ImportStep, Keyspace, Operation, SINCE_VERSION,
     Sharing, Surroundings, Token,
@@ -47,6 +48,12 @@ pub fn obstacle(state: &State, operation: &Operation) -> Option<Obstacle> {
     Some(Obstacle::Embargo(state.notice(embargo)))
 }
 
+/// How large the history may be. It never takes the room that the next writes need.
+pub fn room_for_history(state: &State) -> u64 {
+    let keyspace = state.keyspace();
+    state.keyspace_quota().saturating_sub(keyspace.bytes() - keyspace.store().history_bytes()) / 2
+}
+
 impl State {
     /// The keyspace, without a permission check. Front ends call [`State::keyspace_access`] first.
     pub fn keyspace(&self) -> &Keyspace {
@@ -62,7 +69,7 @@ impl State {
         principal: &'a Principal,
         token: Option<&'a Token>,
     ) -> Result<Access<'a>, Error> {
-        if self.keyspace.is_importing() || self.move_phase().is_some_and(Phase::is_closed) {
+        if self.keyspace.is_importing() || in_charge(self) == InCharge::Nobody {
             return Err(Error::Importing);
         }
         Access::of(&self.keyspace, principal, token, || self.acls_open_keyspace(principal))
@@ -101,6 +108,7 @@ impl State {
     pub(crate) fn count_keyspace(&mut self) {
         self.tree.quotas.keyspace_bytes = self.keyspace.bytes();
         self.tree.quotas.keyspace_keys = self.keyspace.store().key_count();
+        self.hold_history();
     }
 
     fn acls_open_keyspace(&self, principal: &Principal) -> bool {
@@ -118,6 +126,8 @@ impl State {
         if self.version < SINCE_VERSION {
             return Err(Refusal::invalid("the cell has no keyspace before version 3; upgrade all replicas"));
         }
+        // The room may have changed since the last call.
+        self.hold_history();
         let lock_ttl = self.lock_ttl_of(&call.operation);
         let around = Surroundings {
             principal,

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use crate::keyspace::changes::Change;
-use crate::keyspace::link::{Link, Phase};
+use crate::keyspace::changes::{Change, oldest_kept};
+use crate::keyspace::link::{InCharge, Link, Phase};
+use crate::keyspace::move_cause::MoveCause;
 use crate::keyspace::{Effects, Error, KeyRange, Operation, Sharing, Totals};
 use crate::mirror_table::Scope;
 use crate::version::EMBARGO_VERSION;
@@ -56,6 +57,44 @@ pub enum MoveStep {
     SetPauses { bcrypt_cost: Option<u32>, shortest_ttl: i64 },
     /// Records the digest of the leader's password for the fence.
     SetFenceDigest(u64),
+    /// From cell version 7 on, this takes the place of a step with a text.
+    Because(MoveCause, Consequence),
+}
+
+/// What a cause leads to. The order is part of the durable format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_enums, reason = "part of the stored format")]
+pub enum Consequence {
+    /// The move enters this phase.
+    Enter(Phase),
+    /// There is trouble, and etcd has reached this revision.
+    Report(i64),
+    /// The two sides differ.
+    Differ,
+}
+
+impl Consequence {
+    /// The step for a cell of this version.
+    pub fn step(self, cause: Option<MoveCause>, version: u32) -> MoveStep {
+        match cause.map(|cause| cause.in_version(version)) {
+            None => self.with_text(String::new()),
+            Some(MoveCause::Untyped(text)) => self.with_text(text),
+            Some(cause) => MoveStep::Because(cause, self),
+        }
+    }
+
+    fn with_text(self, text: String) -> MoveStep {
+        match self {
+            Consequence::Enter(phase) => MoveStep::Enter { phase, revision: None, why: text },
+            Consequence::Report(reached) => MoveStep::Report { reached, trouble: text },
+            Consequence::Differ => MoveStep::Compared { revision: 0, difference: text },
+        }
+    }
+}
+
+/// Which side answers for the keyspace of this state.
+pub fn in_charge(state: &State) -> InCharge {
+    InCharge::during(state.move_phase())
 }
 
 impl Move {
@@ -83,10 +122,17 @@ impl Move {
         let mut link =
             state.etcd_link().filter(|link| link.turn == turn).ok_or_else(overtaken)?.as_ref().clone();
         let (current, is_copy) = (state.keyspace.store().revision(), link.phase.is_at_etcd());
+        let (step, typed) = match step {
+            MoveStep::Because(cause, then) if state.version >= EMBARGO_VERSION => {
+                (then.with_text(String::new()), Some(cause))
+            }
+            step => (step, None),
+        };
+        let cause = |text| typed.or(MoveCause::of_text(text));
         match step {
             MoveStep::Enter { phase, revision, why }
                 if link.phase.may_become(phase)
-                    && revision.is_none_or(|it| it == current && link.difference.is_empty()) =>
+                    && revision.is_none_or(|it| it == current && link.difference.is_none()) =>
             {
                 match phase {
                     // Clients may have renewed them until now, in etcd.
@@ -99,10 +145,14 @@ impl Move {
                     Phase::Discarded => state.keyspace.clear(),
                     _ => {}
                 }
-                link = Link { why, reached: revision.unwrap_or(link.reached), ..entered(link, phase) };
+                link = Link {
+                    why: cause(why),
+                    reached: revision.unwrap_or(link.reached),
+                    ..entered(link, phase)
+                };
             }
             MoveStep::Copy { after, revisions }
-                if is_copy && after == current && link.difference.is_empty() =>
+                if is_copy && after == current && link.difference.is_none() =>
             {
                 return state.copy_revisions(revisions, effects);
             }
@@ -110,10 +160,12 @@ impl Move {
                 leases.into_iter().for_each(|(id, ttl)| state.keyspace.copy_lease(id, ttl, state.time_ms));
                 state.keyspace.store.compacted = state.keyspace.store.compacted.max(compacted.min(current));
             }
-            MoveStep::Report { reached, trouble } => (link.reached, link.trouble) = (reached, trouble),
-            MoveStep::Compared { .. } if !link.difference.is_empty() => {}
-            MoveStep::Compared { revision, difference } if difference.is_empty() => link.compared = revision,
-            MoveStep::Compared { difference, .. } => link.difference = difference,
+            MoveStep::Report { reached, trouble } => (link.reached, link.trouble) = (reached, cause(trouble)),
+            MoveStep::Compared { .. } if link.difference.is_some() => {}
+            MoveStep::Compared { revision, difference } => match cause(difference) {
+                None => link.compared = revision,
+                difference => link.difference = difference,
+            },
             MoveStep::SetAuthRevision(revision) => link.auth_revision = revision,
             MoveStep::SetFenceDigest(digest) => link.fence_digest = Some(digest),
             MoveStep::SetMembers(advertised) => link.follow_members(advertised),
@@ -154,14 +206,7 @@ impl Move {
 }
 
 fn entered(link: Link, phase: Phase) -> Link {
-    Link {
-        phase,
-        turn: link.turn.wrapping_add(1),
-        why: String::new(),
-        trouble: String::new(),
-        was_alone: false,
-        ..link
-    }
+    Link { phase, turn: link.turn.wrapping_add(1), why: None, trouble: None, was_alone: false, ..link }
 }
 
 impl State {
@@ -202,15 +247,9 @@ impl State {
 
     /// Yielding keys to another cell has made revisions that etcd neither has nor can repeat.
     pub(crate) fn part_from_etcd(&mut self) {
-        if let Some(link) = self.etcd_link().filter(|link| link.difference.is_empty()) {
-            let advice = if link.phase.is_at_etcd() {
-                "; run `bramah etcd finish --discard --force`, and follow again"
-            } else {
-                ""
-            };
-            let difference = format!(
-                "another cell has taken over mirrored keys, and etcd cannot repeat the end of their locks{advice}"
-            );
+        if let Some(link) = self.etcd_link().filter(|link| link.difference.is_none()) {
+            let difference =
+                Some(MoveCause::YieldedKeys { is_copy: link.phase.is_at_etcd() }.in_version(self.version));
             self.set_etcd_link(Some(Link { difference, ..Link::clone(link) }));
         }
     }
@@ -306,7 +345,7 @@ impl State {
     pub(super) fn doubt_fence_of_etcd(&mut self) {
         let Some(link) = self.etcd_link().map(|link| Link::clone(link)) else { return };
         let why = match link.phase {
-            Phase::Leading | Phase::Draining => String::new(),
+            Phase::Leading | Phase::Draining => None,
             Phase::Alone => link.why.clone(),
             _ => return,
         };
@@ -342,6 +381,21 @@ impl State {
             None => drop(self.tree.nodes.remove(&Path::internal(LINK))),
         }
         self.etcd_link = link.map(Arc::new);
+        self.hold_history();
+    }
+
+    /// Keeps compactions from freeing what the standby has yet to repeat, for as long as the history has room.
+    pub(crate) fn hold_history(&mut self) {
+        let has_standby = |link: &&Arc<Link>| {
+            matches!(link.phase, Phase::Leading | Phase::Draining | Phase::Returning) && !link.was_alone
+        };
+        let store = &self.keyspace.store;
+        self.keyspace.store.held_from =
+            self.etcd_link().filter(has_standby).map(|link| link.reached).filter(|reached| {
+                self.version >= EMBARGO_VERSION
+                    && *reached >= oldest_kept(store)
+                    && store.history_bytes() <= super::room_for_history(self)
+            });
     }
 
     /// For a state that was read from a snapshot.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bramah_etcd::methods::{HASH_KV, RANGE};
 use bramah_etcd::moving::Upstream;
 use bramah_etcd::{Status, hash_kv, pb};
-use bramah_machine::internal::moving::MoveStep;
+use bramah_machine::internal::moving::{MoveCause, MoveStep, oldest_kept};
 use bramah_machine::keyspace::{Error, KeyRange, Query, Store};
 use bramah_server_front::LOOK_EVERY;
 use bramah_server_front::etcd::CALL_LIMIT;
@@ -14,7 +14,6 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use super::messages;
-use super::record::refusal;
 use crate::linked::Connections;
 use crate::service::Etcd;
 use crate::translate::shown;
@@ -23,8 +22,11 @@ use crate::translate::shown;
 const COMPARE_EVERY: Duration = Duration::from_secs(300);
 const HASHING_LIMIT: Duration = Duration::from_secs(120);
 
-/// How many keys a page or a sampled read has at most.
-const PAGE_KEYS: usize = 256;
+/// How many keys a sampled read has at most.
+const SAMPLED_KEYS: usize = 256;
+
+/// A page of keys ends with the one that exceeds this.
+const PAGE_BYTES: u64 = 1 << 20;
 
 impl Etcd {
     /// Runs for as long as it is polled.
@@ -39,7 +41,9 @@ impl Etcd {
     pub(super) async fn compare(&self, etcd: &Connections) -> Result<(), Status> {
         let theirs = self.revision_of_etcd(etcd).await?;
         let store = self.linked_keyspace()?.1.store().clone();
-        let revision = store.readable(theirs.min(store.revision()))?;
+        let revision = Some(theirs.min(store.revision()))
+            .filter(|it| *it >= oldest_kept(&store))
+            .ok_or(Error::Compacted)?;
         let hashed = etcd.inside.call_within((HASH_KV, &pb::HashKvRequest { revision }), HASHING_LIMIT).await;
         // Hashes also differ if the compactions do, and after `--bump-revision`. The keys decide then.
         let mut is_equal = false;
@@ -48,18 +52,17 @@ impl Etcd {
             let store = store.clone();
             is_equal = self.long(move || hash_kv(&store, revision)).await? == theirs.hash;
         }
-        let difference = match is_equal || has_same_keys(&etcd.inside, &store, revision).await? {
-            true => String::new(),
-            false => format!("etcd and the cell have different keys at revision {revision}"),
-        };
-        self.note(MoveStep::Compared { revision, difference: difference.clone() }).await?;
-        if difference.is_empty() { Ok(()) } else { Err(refusal(difference)) }
+        match is_equal || has_same_keys(&etcd.inside, &store, revision).await? {
+            true => self.note(MoveStep::Compared { revision, difference: String::new() }).await,
+            false => Err(self.differ(MoveCause::DifferentKeys(revision)).await),
+        }
     }
 
     /// Checks later that the copy would have answered a read as etcd has.
     pub(super) fn sample(self: &Arc<Self>, query: &Query, response: &pb::RangeResponse) {
         // etcd's versions count differently with a filter, and sort equal values in any order.
-        let is_comparable = response.kvs.len() <= PAGE_KEYS && query.is_in_key_order() && !query.has_filter();
+        let is_comparable =
+            response.kvs.len() <= SAMPLED_KEYS && query.is_in_key_order() && !query.has_filter();
         let Some(turn) = Arc::clone(&self.linked.sampling).try_acquire_owned().ok().filter(|_| is_comparable)
         else {
             return;
@@ -68,9 +71,7 @@ impl Etcd {
         let (etcd, query, theirs) = (Arc::clone(self), Query { revision, ..query.clone() }, response.clone());
         tokio::spawn(async move {
             if etcd.answers_the_same(query, theirs).await == Ok(false) {
-                let difference =
-                    format!("etcd and the cell answer a read at revision {revision} differently");
-                let _ = etcd.note(MoveStep::Compared { revision, difference }).await;
+                etcd.differ(MoveCause::DifferentRead(revision)).await;
             }
             sleep(LOOK_EVERY).await;
             drop(turn);
@@ -93,25 +94,24 @@ impl Etcd {
     }
 }
 
+/// The store says where each page ends, because etcd counts all keys of a range, whatever the limit.
 async fn has_same_keys(etcd: &Upstream, store: &Store, revision: i64) -> Result<bool, Status> {
     let mut rest = KeyRange { start: Bytes::from_static(&[0]), end: Bytes::from_static(&[0]) };
     loop {
-        let query = Query {
-            range: rest.clone(),
-            revision,
-            limit: PAGE_KEYS as u64,
-            limits_first: true,
-            ..Query::default()
-        };
-        let page = etcd.call_within((RANGE, &messages::range(&query)), CALL_LIMIT).await?.kvs;
-        let ours = store
-            .scan(&rest, revision)
-            .flatten()
-            .take(PAGE_KEYS)
-            .map(|version| pb::KeyValue::from(&**version));
-        let is_equal = ours.eq(page.iter().cloned());
-        match page.last().filter(|_| is_equal) {
-            Some(last) => rest.start = [&last.key[..], &[0]].concat().into(),
+        let (mut ours, mut bytes, mut next) = (Vec::new(), 0, None);
+        for version in store.scan(&rest, revision).flatten() {
+            if bytes > PAGE_BYTES {
+                next = Some(version.key.clone());
+                break;
+            }
+            bytes += version.bytes();
+            ours.push(pb::KeyValue::from(&**version));
+        }
+        let (range_end, limit) = (next.clone().unwrap_or(rest.end.clone()), ours.len() as i64 + 1);
+        let page = pb::RangeRequest { key: rest.start, range_end, revision, limit, ..Default::default() };
+        let is_equal = etcd.call_within((RANGE, &page), CALL_LIMIT).await?.kvs == ours;
+        match next.filter(|_| is_equal) {
+            Some(next) => rest.start = next,
             None => return Ok(is_equal),
         }
     }
@@ -120,7 +120,7 @@ async fn has_same_keys(etcd: &Upstream, store: &Store, revision: i64) -> Result<
 /// Whether etcd has made a revision as the store has. This looks at one key, and only if neither side has compacted it.
 pub(super) async fn has_same_revision(etcd: &Upstream, store: &Store, revision: i64) -> Result<bool, Status> {
     let first =
-        (revision >= store.compacted()).then(|| store.events_from(revision, |_| false).next()).flatten();
+        (revision >= oldest_kept(store)).then(|| store.events_from(revision, |_| false).next()).flatten();
     let Some(key) = first.filter(|it| it.version.revision == revision).map(|it| it.version.key.clone())
     else {
         return Ok(true);

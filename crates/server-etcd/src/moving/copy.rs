@@ -5,13 +5,16 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_etcd::methods::{RANGE, WATCH};
+use bramah_etcd::methods::{ALARM, RANGE, STATUS, WATCH};
 use bramah_etcd::moving::{Upstream, fence};
 use bramah_etcd::pb::event::EventType;
 use bramah_etcd::pb::watch_request::RequestUnion;
 use bramah_etcd::{Responses, Status, pb};
-use bramah_machine::internal::moving::{Change, MAX_CHANGES, MoveStep, Phase, condensed};
-use bramah_machine::keyspace::{Error, KeyRange};
+use bramah_machine::internal::EMBARGO_VERSION;
+use bramah_machine::internal::moving::{
+    Change, InCharge, MAX_CHANGES, MoveCause, MoveStep, Phase, condensed,
+};
+use bramah_machine::keyspace::{Alarm, Error, KeyRange};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
@@ -38,8 +41,7 @@ type Revision = (i64, Vec<Change>, OwnedSemaphorePermit);
 impl Etcd {
     /// Runs for as long as it is polled.
     pub(super) async fn keep_copy(&self) {
-        self.persist("the copy does not follow etcd", |worked| async move { self.copy(&worked).await.err() })
-            .await;
+        self.persist(MoveCause::StalledCopy, |worked| async move { self.copy(&worked).await.err() }).await;
     }
 
     async fn copy(&self, worked: &Worked) -> Result<Infallible, Status> {
@@ -48,21 +50,16 @@ impl Etcd {
         let (link, keyspace) = self.linked_keyspace()?;
         let theirs = self.revision_of_etcd(&etcd).await?;
         // The lag of a copy that is stuck keeps growing.
-        if !link.trouble.is_empty() {
+        if link.trouble.is_some() {
             self.report(Some(theirs), link.trouble.clone()).await?;
         }
-        if !link.difference.is_empty() {
-            return Err(refusal(&link.difference));
+        if let Some(difference) = &link.difference {
+            return Err(refusal(difference));
         }
         // A restore of etcd ends the watch, and so always leads here.
         let ours = keyspace.store().revision();
         if theirs < ours || !has_same_revision(&etcd.inside, keyspace.store(), ours).await? {
-            let difference = format!("etcd has lost its revision {ours}, so it was restored or replaced");
-            return Err(self
-                .note(MoveStep::Compared { revision: ours, difference })
-                .await
-                .err()
-                .unwrap_or(OVERTAKEN));
+            return Err(self.differ(MoveCause::LostRevision(ours)).await);
         }
         drop(keyspace);
         let client = etcd.inside.client().await?;
@@ -79,7 +76,8 @@ impl Etcd {
         let reading = async {
             let (mut requests, responses) = client.open(WATCH).await?;
             requests.send(&pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) })?;
-            read(responses, &sender).await
+            let end = read(responses, start_revision, &sender).await?;
+            Err(self.differ(end).await)
         };
         let Err(status) = tokio::select! {
             ended = reading => ended,
@@ -146,10 +144,25 @@ impl Etcd {
     async fn repeat(&self, step: MoveStep) -> Result<(), Status> {
         loop {
             match self.note(step.clone()).await {
-                Err(status) if status == OVERTAKEN && self.is_at_etcd() => {}
+                Err(status) if status == OVERTAKEN && self.in_charge() == InCharge::Etcd => {}
                 result => return result,
             }
         }
+    }
+
+    /// Cell version 6 would take this report for a copy that does not follow.
+    async fn alarms_of(&self, etcd: &Upstream) -> Result<Option<MoveCause>, Status> {
+        // Unlike the list of alarms, the status makes no entry in etcd's log.
+        if self.version() < EMBARGO_VERSION || etcd.call(STATUS, &pb::Empty {}).await?.errors.is_empty() {
+            return Ok(None);
+        }
+        let raised = etcd.call(ALARM, &pb::AlarmRequest::default()).await?.alarms;
+        let alarms =
+            BTreeSet::from_iter(raised.iter().map(|it| Alarm {
+                member: it.member_id,
+                is_corruption: it.alarm() == pb::AlarmType::Corrupt,
+            }));
+        Ok((!alarms.is_empty()).then(|| MoveCause::Alarms(Vec::from_iter(alarms))))
     }
 
     /// Notices a watch that is silent, and copies what is in no event.
@@ -181,7 +194,8 @@ impl Etcd {
                 return Err(Status::TIMED_OUT);
             }
             if link.phase == Phase::Following {
-                self.report((theirs > reached).then_some(theirs), String::new()).await?;
+                self.report((theirs > reached).then_some(theirs), self.alarms_of(&etcd.inside).await?)
+                    .await?;
                 let compacted = compaction(&etcd.inside, compacted, reached.min(theirs)).await?;
                 self.copy_leases(&etcd.inside, link.turn, compacted)
                     .await
@@ -191,19 +205,18 @@ impl Etcd {
     }
 }
 
-/// Groups the events of a watch by revision. The fragments of a response may divide one.
+/// Groups the events of a watch by revision. The fragments of a response may divide one. Returns why no watch can go on.
 async fn read(
     mut responses: Responses<pb::WatchResponse>,
+    mut expected: i64,
     revisions: &mpsc::Sender<Revision>,
-) -> Result<Infallible, Status> {
+) -> Result<MoveCause, Status> {
     let memory = Arc::new(Semaphore::new(WAITING_BYTES as usize));
     let mut open: Option<(i64, Vec<Change>)> = None;
     loop {
         let response = responses.next().await?.ok_or(Status::STOPPED)?;
         if response.compact_revision > 0 {
-            return Err(refusal(
-                "etcd has compacted revisions that the copy lacks; point the clients at etcd, run `bramah etcd finish --discard`, and follow again",
-            ));
+            return Ok(MoveCause::Compacted);
         } else if response.canceled {
             return Err(Status::new(bramah_etcd::Code::Unavailable, response.cancel_reason));
         }
@@ -220,6 +233,10 @@ async fn read(
         }
         complete.extend(open.take_if(|_| !response.fragment));
         for (number, changes) in complete {
+            // etcd 3.4 silently skips a deletion at which it was compacted.
+            if number > std::mem::replace(&mut expected, number + 1) {
+                return Ok(MoveCause::Compacted);
+            }
             // Two revisions are held outside the queue, and must leave room for the next.
             let bytes = changes.iter().map(Change::bytes).sum::<u64>().min(WAITING_BYTES / 4) as u32;
             let share = Arc::clone(&memory).acquire_many_owned(bytes).await.map_err(|_| Status::STOPPED)?;

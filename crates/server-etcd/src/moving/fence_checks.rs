@@ -5,17 +5,13 @@ use std::time::Duration;
 use bramah_etcd::Status;
 use bramah_etcd::moving::{Standing, block_writes, fence, standing};
 use bramah_machine::internal::RESTART_WAIT_MS;
-use bramah_machine::internal::moving::{Link, Phase};
+use bramah_machine::internal::moving::{Link, MoveCause, Phase};
 use bramah_machine::planted::{self, Bug};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::leases::LEASE_PAUSE;
 use super::record::explained;
 use crate::service::Etcd;
-
-pub(super) const LOST_FENCE: &str = "it has lost its fence";
-
-const BLOCKED: &str = "etcd runs without a fence, so the cell has blocked its writes with the alarm CORRUPT: stop etcd, which still answers reads";
 
 impl Etcd {
     /// Also records new replicas in the fence. These calls tell `bramah etcd unfence` that the cell runs.
@@ -47,9 +43,9 @@ impl Etcd {
             }
         };
         match (is_given_up, link.was_alone) {
-            (true, _) => self.enter(link.turn, Phase::Unfenced, "").await,
-            (false, true) => self.enter(link.turn, Phase::Alone, &link.why).await,
-            (false, false) => self.enter(link.turn, Phase::Leading, "").await,
+            (true, _) => self.enter(link.turn, Phase::Unfenced, None).await,
+            (false, true) => self.enter(link.turn, Phase::Alone, link.why.clone()).await,
+            (false, false) => self.enter(link.turn, Phase::Leading, None).await,
         }
     }
 
@@ -58,16 +54,16 @@ impl Etcd {
         loop {
             match self.check_fence().await {
                 Ok(Standing::Abandoned | Standing::Foreign) => {
-                    return self.enter(turn, Phase::Unfenced, "").await;
+                    return self.enter(turn, Phase::Unfenced, None).await;
                 }
                 Ok(Standing::Open) => {
                     if let Err(status) = self.block_etcd(turn).await {
-                        let trouble = format!("etcd accepts writes, so stop it: {}", explained(&status));
+                        let trouble = Some(MoveCause::Writable(explained(&status)));
                         let _ = self.report(None, trouble).await;
                     }
                 }
-                Ok(Standing::Blocked) => _ = self.report(None, BLOCKED.to_owned()).await,
-                Ok(Standing::Closed(_)) | Err(_) => _ = self.report(None, String::new()).await,
+                Ok(Standing::Blocked) => _ = self.report(None, Some(MoveCause::Blocked)).await,
+                Ok(Standing::Closed(_)) | Err(_) => _ = self.report(None, None).await,
             }
             sleep(LEASE_PAUSE).await;
         }

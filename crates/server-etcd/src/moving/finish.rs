@@ -21,7 +21,7 @@ pub(super) fn wrong_state(link: &Link) -> Status {
         }
         Phase::Alone => format!(
             "the standby has ended, because {}; go back with a snapshot, or run `bramah etcd finish`",
-            link.why
+            link.why.as_ref().map(ToString::to_string).unwrap_or_default()
         ),
         Phase::Unfenced => KEEP_UNFENCED.to_owned(),
         Phase::Restored => {
@@ -56,7 +56,7 @@ impl Etcd {
         match (link.phase, discard) {
             (Discarded, true) => Ok(()),
             (Discarded, false) => self.take_step(link.turn, MoveStep::End).await,
-            (Copying, true) => self.enter(link.turn, Discarded, "").await,
+            (Copying, true) => self.enter(link.turn, Discarded, None).await,
             (Following | Restored | Unfenced, true) => self.discard(link, force).await,
             (Leading | Alone | Restored | Returning, false) => self.keep(link, force).await,
             _ => Err(wrong_state(link)),
@@ -98,9 +98,9 @@ impl Etcd {
             // The original of a restored cell may still need its user, and a fence needs its owner.
             Some(Seen { fence: None, .. }) if link.phase != Phase::Restored => {
                 clean_up(&self.connections().await?.inside, link.id).await?;
-                self.enter(link.turn, Phase::Discarded, "").await
+                self.enter(link.turn, Phase::Discarded, None).await
             }
-            _ => self.enter(link.turn, Phase::Discarded, "").await,
+            _ => self.enter(link.turn, Phase::Discarded, None).await,
         }
     }
 

@@ -34,11 +34,6 @@ const RETURNING: Status = Status::of(
 );
 
 impl Etcd {
-    /// Whether calls go to etcd, as far as this replica knows.
-    pub(crate) fn is_at_etcd(&self) -> bool {
-        self.front.cell.read(State::move_phase).is_some_and(Phase::is_at_etcd)
-    }
-
     /// etcd's response, or `None` if the cell is in charge.
     async fn pass_on_call<Q: Message, R: Message + Default>(
         &self,
@@ -109,7 +104,7 @@ impl Etcd {
             return Ok(());
         };
         if messages::revision(response.header) < ours
-            || self.link().is_some_and(|link| !link.difference.is_empty())
+            || self.link().is_some_and(|link| link.difference.is_some())
         {
             return Err(Status::of(
                 Code::Unavailable,
@@ -231,21 +226,9 @@ impl Handler {
                     }
                 }
                 (Some(link), _) if link.phase.is_at_etcd() => {
-                    // etcd sees only the identity of the cell.
-                    self.permit(|access| operation.permit(&access)).await?;
-                    self.permit_passing_on(operation).await?;
-                    let _memory = self.reserve_response(operation).await?;
-                    let Some(applied) = etcd.write_at_etcd(operation, passage).await? else { continue };
-                    if let Some(audited) = Audited::of(&etcd.front.observer, &self.caller, operation) {
-                        audited.report(&etcd.front.observer, &applied);
+                    if let Some(applied) = self.pass_on_write(&link, operation, passage).await? {
+                        return Ok(applied);
                     }
-                    // A later watch at this replica should begin after the write.
-                    if link.trouble.is_empty()
-                        && matches!(applied.reply, Reply::Put(_) | Reply::Deleted(..) | Reply::Txn(..))
-                    {
-                        let _ = timeout(PATIENCE, etcd.until_revision(applied.revision)).await;
-                    }
-                    return Ok(applied);
                 }
                 (Some(link), _) if matches!(link.phase, Phase::Draining | Phase::Returning) => {
                     etcd.outwait(&link, passage).await?
@@ -267,6 +250,29 @@ impl Handler {
                 }
             }
         }
+    }
+
+    /// `None` if the cell has taken charge meanwhile.
+    async fn pass_on_write(
+        &self,
+        link: &Link,
+        operation: &Operation,
+        passage: &mut Passage,
+    ) -> Result<Option<Applied>, Status> {
+        let etcd = &self.etcd;
+        // etcd sees only the identity of the cell.
+        self.permit(|access| operation.permit(&access)).await?;
+        self.permit_passing_on(operation).await?;
+        let _memory = self.reserve_response(operation).await?;
+        let Some(applied) = etcd.write_at_etcd(operation, passage).await? else { return Ok(None) };
+        if let Some(audited) = Audited::of(&etcd.front.observer, &self.caller, operation) {
+            audited.report(&etcd.front.observer, &applied);
+        }
+        // A later watch at this replica should begin after the write.
+        if !link.is_stale() && matches!(applied.reply, Reply::Put(_) | Reply::Deleted(..) | Reply::Txn(..)) {
+            let _ = timeout(PATIENCE, etcd.until_revision(applied.revision)).await;
+        }
+        Ok(Some(applied))
     }
 
     /// etcd knows nothing of the cells that mirror this one.

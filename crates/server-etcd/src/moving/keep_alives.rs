@@ -9,7 +9,7 @@ use bramah_etcd::Status;
 use bramah_etcd::methods::LEASE_KEEP_ALIVE;
 use bramah_etcd::moving::Failed;
 use bramah_etcd::pb;
-use bramah_machine::internal::moving::{Link, MoveStep, Phase};
+use bramah_machine::internal::moving::{Link, MoveCause, MoveStep, Phase};
 use bramah_machine::keyspace::{Applied, Reply};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -73,6 +73,6 @@ impl Etcd {
         let ttl = self.front.cell.read(|state| Some(state.keyspace().leases().get(id)?.ttl));
         let Some(ttl) = ttl.filter(|_| link.phase == Phase::Draining) else { return pending().await };
         sleep(Duration::from_secs(ttl.unsigned_abs()) / 3).await;
-        let _ = self.enter(link.turn, Phase::Leading, "etcd did not renew a lease in time").await;
+        let _ = self.enter(link.turn, Phase::Leading, Some(MoveCause::LateRenewal)).await;
     }
 }

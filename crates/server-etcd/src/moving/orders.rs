@@ -1,10 +1,11 @@
 //! Checks what an operator asks for, and begins it. The leader does the rest.
 
-use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bramah_etcd::Status;
 use bramah_etcd::methods::{ALARM, MEMBER_LIST, USER_LIST};
-use bramah_etcd::moving::{CellUser, Order, advertised, direct_clients, fence};
+use bramah_etcd::moving::{CellUser, Order, SwitchChecks, advertised, direct_clients, fence};
 use bramah_etcd::pb;
 use bramah_machine::State;
 use bramah_machine::internal::LAPSE_VERSION;
@@ -15,6 +16,7 @@ use bramah_server_front::etcd::CALL_LIMIT;
 use bramah_server_front::warnings::move_status;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::burst::expected_rate;
 use super::credentials::{is_agreed, require_root};
 use super::finish::wrong_state;
 use super::members::check_addresses;
@@ -23,9 +25,11 @@ use crate::audit::report_order;
 use crate::linked::Connections;
 use crate::service::{Etcd, Handler};
 
-/// The copy or the standby must get this close before a switch, because calls wait for the rest.
-/// The copy takes many revisions at once, and the standby one.
-const LAG: RangeInclusive<i64> = -20..=1_000;
+/// Calls wait during a switch until the other side has all revisions. The copy may lack this many before.
+const COPY_LAG: i64 = 1_000;
+
+/// The standby must catch up within this time, or lack only a few revisions.
+const STANDBY_LAG: (Duration, i64) = (Duration::from_secs(1), 20);
 
 const NOT_AN_ADMINISTRATOR: Status = Status::of(
     bramah_etcd::Code::PermissionDenied,
@@ -34,7 +38,7 @@ const NOT_AN_ADMINISTRATOR: Status = Status::of(
 
 impl Handler {
     /// The caller administers the keyspace.
-    pub(crate) async fn obey(&self, order: Order) -> Result<pb::Done, Status> {
+    pub(crate) async fn obey(&self, order: Order, checks: SwitchChecks) -> Result<pb::Done, Status> {
         let etcd = &self.etcd;
         etcd.barrier().await?;
         // The replicas act with credentials of their own.
@@ -51,9 +55,10 @@ impl Handler {
         };
         let operation = match order {
             Order::Follow { addresses } => etcd.begin_move(addresses).await.map(|()| "etcd_follow"),
-            Order::Switch { force, no_root_certificate, bcrypt_cost } => {
-                etcd.switch(&*link()?, force, no_root_certificate, bcrypt_cost).await.map(|()| "etcd_switch")
-            }
+            Order::Switch { force, no_root_certificate, bcrypt_cost } => etcd
+                .switch(&*link()?, force, no_root_certificate, bcrypt_cost, checks)
+                .await
+                .map(|()| "etcd_switch"),
             Order::SwitchBack { bcrypt_cost } => {
                 etcd.switch_back(&*link()?, bcrypt_cost).await.map(|()| "etcd_switch_back")
             }
@@ -106,6 +111,9 @@ impl Etcd {
         } else if !etcd.outside.call(ALARM, &pb::AlarmRequest::default()).await?.alarms.is_empty() {
             "etcd has an alarm; see `etcdctl alarm list`"
         } else {
+            etcd.outside.probe_all().await.map_err(|status| refusal(format_args!(
+                "the replica {status}; it must reach every member, so start or remove that one, or correct its --advertise-client-urls"
+            )))?;
             if has(ROOT) {
                 require_root(&etcd).await?;
             }
@@ -120,6 +128,7 @@ impl Etcd {
         force: bool,
         no_root_certificate: bool,
         bcrypt_cost: Option<u32>,
+        checks: SwitchChecks,
     ) -> Result<(), Status> {
         match link.phase {
             Phase::Following => {}
@@ -144,7 +153,14 @@ impl Etcd {
         }
         self.note_pauses(link, bcrypt_cost).await?;
         self.check_both_sides().await?;
-        let found = if force { Vec::new() } else { direct_clients(&etcd.outside, etcd.has_tls).await };
+        let counted_from = (self.revision(), Instant::now());
+        let told = if checks.metrics.is_empty() {
+            Arc::clone(&etcd)
+        } else {
+            check_addresses(&checks.metrics)?;
+            Arc::new(self.linked.fresh(link.id, checks.metrics, None).await?)
+        };
+        let found = if force { Vec::new() } else { direct_clients(&told.outside, told.has_tls).await };
         if !found.is_empty() {
             let found = found.join("; ");
             return Err(refusal(format_args!(
@@ -157,25 +173,39 @@ impl Etcd {
             ));
         }
         self.check_leases().await?;
+        if !force && !checks.accepts_lag {
+            self.check_load(&etcd, counted_from).await?;
+        }
         // Last, so that the operator has seen what else `force` passes over.
         if !force && changed == fence::Changed::MaybePassword {
             return Err(refusal(
                 "a password was changed in etcd, a change of users or roles was undone there, or a call of an interrupted switch arrived late; give --force if no password was changed, or run `bramah etcd finish --discard`, and follow again",
             ));
         }
-        self.enter(link.turn, Phase::Preparing, "").await
+        self.enter(link.turn, Phase::Preparing, None).await
+    }
+
+    /// Refuses a switch if the standby would not keep up with the writes since this revision and time.
+    async fn check_load(&self, etcd: &Connections, (revision, time): (i64, Instant)) -> Result<(), Status> {
+        let rate = (self.revision() - revision) as f64 / time.elapsed().as_secs_f64();
+        match expected_rate(&etcd.inside).await? {
+            expected if expected >= rate => Ok(()),
+            expected => Err(refusal(format_args!(
+                "clients make {rate:.0} revisions a second, but the standby would follow only about {expected:.0}, so there would be no way back under this load; give --accept-lag to switch anyway"
+            ))),
+        }
     }
 
     async fn switch_back(&self, link: &Link, bcrypt_cost: Option<u32>) -> Result<(), Status> {
         match link.phase {
             Phase::Following | Phase::Draining | Phase::Opening => Ok(()),
-            Phase::Preparing | Phase::Switching => self.enter(link.turn, Phase::Opening, "").await,
+            Phase::Preparing | Phase::Switching => self.enter(link.turn, Phase::Opening, None).await,
             Phase::Leading => {
                 self.note_pauses(link, bcrypt_cost).await?;
                 self.check_login(&*self.reread_connections().await?).await?;
                 self.check_both_sides().await?;
                 self.check_leases().await?;
-                self.enter(link.turn, Phase::Draining, "").await
+                self.enter(link.turn, Phase::Draining, None).await
             }
             _ => Err(wrong_state(link)),
         }
@@ -194,10 +224,15 @@ impl Etcd {
         let etcd = self.connections().await?;
         self.compare(&etcd).await?;
         let close = async {
-            while !LAG.contains(&(self.revision_of_etcd(&etcd).await? - self.revision())) {
-                sleep(LOOK_EVERY).await;
+            let mut earlier = i64::MAX;
+            loop {
+                let (theirs, ours) = (self.revision_of_etcd(&etcd).await?, self.revision());
+                if (earlier.min(ours - STANDBY_LAG.1)..=ours + COPY_LAG).contains(&theirs) {
+                    return Ok(());
+                }
+                earlier = ours;
+                sleep(STANDBY_LAG.0).await;
             }
-            Ok(())
         };
         timeout(CALL_LIMIT, close)
             .await
@@ -209,11 +244,13 @@ impl Etcd {
         let warnings = self.overview.warnings_about(move_status::TOPIC).await;
         let warning = warnings.into_iter().find_map(|(replica, text)| Some((replica, text?)));
         let link = self.link().ok_or(OVERTAKEN)?;
-        if !link.difference.is_empty() {
-            return Err(refusal(&link.difference));
+        if let Some(difference) = &link.difference {
+            return Err(refusal(difference));
+        }
+        if let Some(trouble) = &link.trouble {
+            return Ok(Some(trouble.to_string()));
         }
         Ok(Some(match warning {
-            _ if !link.trouble.is_empty() => link.trouble.clone(),
             Some((replica, text)) => format!("replica {replica} is not ready, so correct or stop it: {text}"),
             None if link.phase == Phase::Following && !is_agreed(&link, &*self.connections().await?)? => {
                 "the leader has not read _etcd/fence-password yet".to_owned()

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bramah_etcd::Status;
-use bramah_machine::internal::moving::{Link, MoveStep};
+use bramah_machine::internal::moving::{Link, MoveCause, MoveStep};
 use bramah_machine::keyspace::Auth;
 
 use super::record::refusal;
@@ -39,17 +39,12 @@ fn shortest_ttl(bcrypt_cost: Option<u32>, round_trip: Duration) -> i64 {
 }
 
 /// Why there can be no switch, given the times to live of etcd's leases. No shorter lease may be granted afterwards.
-pub(super) fn danger(link: &Link, leases: &[(i64, i64)]) -> Option<String> {
+pub(super) fn danger(link: &Link, leases: &[(i64, i64)]) -> Option<MoveCause> {
     let safe = link.shortest_ttl;
-    let shortest = leases.iter().map(|(_, ttl)| *ttl).filter(|ttl| (1..safe).contains(ttl)).min()?;
-    let stop = format!("stop the clients whose leases are shorter than {safe} s");
+    let ttl = leases.iter().map(|(_, ttl)| *ttl).filter(|ttl| (1..safe).contains(ttl)).min()?;
     Some(match link.bcrypt_cost.filter(|_| ttl_for_hashes(link.bcrypt_cost) == safe) {
-        Some(cost) => format!(
-            "a lease of {shortest} s could expire while etcd hashes passwords with cost {cost}; {stop}, or restart etcd's members with a lower --bcrypt-cost and give that to this command"
-        ),
-        None => format!(
-            "a lease of {shortest} s could expire, because the replicas are far from each other or from etcd; {stop}"
-        ),
+        Some(cost) => MoveCause::SlowHashes { ttl, safe, cost },
+        None => MoveCause::Distance { ttl, safe },
     })
 }
 

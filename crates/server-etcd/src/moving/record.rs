@@ -7,9 +7,9 @@ use bramah_cell::internal::{Backoff, propose_tagged, until_state};
 use bramah_etcd::moving::fence::Reliance;
 use bramah_etcd::moving::is_denial;
 use bramah_etcd::{Code, Status};
-use bramah_machine::internal::moving::{Link, Move, MoveStep, Phase};
+use bramah_machine::internal::moving::{Consequence, Link, Move, MoveCause, MoveStep, Phase};
 use bramah_machine::keyspace::Keyspace;
-use bramah_machine::{Command, Identity, Request};
+use bramah_machine::{Command, Identity, Request, State};
 use bramah_server_front::LOOK_EVERY;
 use bramah_server_front::etcd::CALL_LIMIT;
 use parking_lot::Mutex;
@@ -43,14 +43,14 @@ impl Etcd {
     /// Repeats a duty for ever. Its errors are reported once it has not got on for a while.
     pub(super) async fn persist<F: Future<Output = Option<Status>>>(
         &self,
-        trouble: &str,
+        trouble: fn(String) -> MoveCause,
         duty: impl Fn(Worked) -> F,
     ) {
         let (mut backoff, worked) = (Backoff::up_to(LOOK_EVERY), Arc::new(Mutex::new(Instant::now())));
         loop {
             match duty(Arc::clone(&worked)).await.filter(|_| worked.lock().elapsed() >= PATIENCE) {
                 Some(status) => {
-                    let _ = self.report(None, format!("{trouble}: {}", explained(&status))).await;
+                    let _ = self.report(None, Some(trouble(explained(&status)))).await;
                 }
                 None => backoff.reset(),
             }
@@ -131,16 +131,33 @@ impl Etcd {
         self.take_step(self.link().ok_or(OVERTAKEN)?.turn, step).await
     }
 
-    pub(super) async fn enter(&self, turn: u64, phase: Phase, why: impl ToString) -> Result<(), Status> {
-        self.take_step(turn, MoveStep::Enter { phase, revision: None, why: why.to_string() }).await
+    pub(super) async fn enter(&self, turn: u64, phase: Phase, why: Option<MoveCause>) -> Result<(), Status> {
+        self.take_step(turn, Consequence::Enter(phase).step(why, self.version())).await
+    }
+
+    /// Records that the two sides differ, and returns the error for that.
+    pub(super) async fn differ(&self, difference: MoveCause) -> Status {
+        let error = refusal(&difference);
+        self.note(Consequence::Differ.step(Some(difference), self.version())).await.err().unwrap_or(error)
+    }
+
+    pub(super) fn version(&self) -> u32 {
+        self.front.cell.read(State::version)
     }
 
     /// Records the revision of etcd and the trouble, if they are news.
-    pub(super) async fn report(&self, reached: Option<i64>, trouble: String) -> Result<(), Status> {
+    pub(super) async fn report(
+        &self,
+        reached: Option<i64>,
+        trouble: Option<MoveCause>,
+    ) -> Result<(), Status> {
         let link = self.link().ok_or(OVERTAKEN)?;
+        let trouble = trouble.map(|it| it.in_version(self.version()));
         match reached.unwrap_or(link.reached) {
             reached if reached == link.reached && trouble == link.trouble => Ok(()),
-            reached => self.take_step(link.turn, MoveStep::Report { reached, trouble }).await,
+            reached => {
+                self.take_step(link.turn, Consequence::Report(reached).step(trouble, self.version())).await
+            }
         }
     }
 

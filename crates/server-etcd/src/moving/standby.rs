@@ -2,27 +2,27 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::time::Duration;
 
 use bramah_cell::internal::until_state;
 use bramah_etcd::methods::{COMPACT, LEASE_GRANT, LEASE_REVOKE, TXN};
 use bramah_etcd::moving::{Failed, Standing, Upstream, unless};
-use bramah_etcd::{Status, pb};
-use bramah_machine::internal::moving::{Change, Link, MAX_CHANGES, Phase, condensed};
-use bramah_machine::keyspace::{
-    Branches, Compare, Delete, Error, KeyRange, Keyspace, Put, Step, Target, Txn,
-};
+use bramah_etcd::{Code, Status, pb};
+use bramah_machine::internal::moving::{Change, Link, MAX_CHANGES, MoveCause, Phase, condensed, oldest_kept};
+use bramah_machine::keyspace::{Error, Keyspace};
+use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, timeout};
 
+use super::burst::{Burst, MAX_REVISIONS, changes_of};
 use super::comparison::has_same_revision;
-use super::fence_checks::LOST_FENCE;
 use super::leases::{self, AT_ONCE, LEASE_PAUSE};
 use super::record::{OVERTAKEN, PATIENCE, Worked};
 use super::{messages, pauses};
 use crate::service::Etcd;
 
-/// How many revisions are taken from one view of the keyspace, which keeps memory.
-const PER_VIEW: i64 = 64;
+/// A standby whose revisions wait for longer than this is reported.
+const LATE: Duration = Duration::from_secs(5);
 
 /// A lease that has ended in the cell needs some time to live in etcd, until its end is repeated.
 const ENDED_TTL: i64 = 60;
@@ -31,7 +31,7 @@ enum Stop {
     /// Beginning again may help.
     Interrupted(Status),
     /// etcd is no standby any more, for this reason.
-    Ended(String),
+    Ended(MoveCause),
     /// An operator has given the cell up.
     Unfenced,
 }
@@ -43,7 +43,7 @@ impl From<Status> for Stop {
 }
 
 fn differs(revision: i64) -> Stop {
-    Stop::Ended(format!("etcd has a revision {revision} of its own; perhaps a lease has expired there"))
+    Stop::Ended(MoveCause::OwnRevision(revision))
 }
 
 /// What the leader knows of etcd.
@@ -52,17 +52,36 @@ struct Standby<'a> {
     etcd: &'a Upstream,
     revision: i64,
     compacted: i64,
+    awaited_compaction: i64,
     leases: BTreeSet<i64>,
+    /// How many revisions the next burst has at most. It follows the number that etcd keeps in order.
+    width: usize,
+}
+
+/// Measures how long revisions wait for the standby, by following one at a time.
+struct Delay {
+    awaited: (i64, Instant),
+    is_long: bool,
+}
+
+impl Delay {
+    fn note(&mut self, reached: i64, newest: i64) {
+        let is_late = self.awaited.1.elapsed() > LATE;
+        self.is_long |= is_late;
+        if reached >= self.awaited.0 {
+            *self = Delay { awaited: (newest, Instant::now()), is_long: is_late && reached < newest };
+        }
+    }
 }
 
 impl Etcd {
     /// Runs for as long as it is polled.
     pub(super) async fn keep_standby(&self) {
-        self.persist("the standby is not being updated", |worked| async move {
+        self.persist(MoveCause::StalledStandby, |worked| async move {
             let (phase, why) = match self.replay(&worked).await {
                 Err(Stop::Interrupted(status)) => return Some(status),
-                Err(Stop::Ended(why)) => (Phase::Alone, why),
-                Err(Stop::Unfenced) => (Phase::Unfenced, String::new()),
+                Err(Stop::Ended(why)) => (Phase::Alone, Some(why)),
+                Err(Stop::Unfenced) => (Phase::Unfenced, None),
             };
             self.enter(self.link()?.turn, phase, why).await.err()
         })
@@ -73,25 +92,34 @@ impl Etcd {
         self.barrier().await?;
         let etcd = self.connections().await?;
         let (revision, leases) = (self.revision_of_etcd(&etcd).await?, leases::ids(&etcd.inside).await?);
-        let mut standby = Standby { cell: self, etcd: &etcd.inside, revision, compacted: -1, leases };
+        let mut standby = Standby {
+            cell: self,
+            etcd: &etcd.inside,
+            revision,
+            compacted: -1,
+            awaited_compaction: -1,
+            leases,
+            width: 1,
+        };
         standby.check_fence().await?;
         // etcd may have made a revision while no leader renewed its leases.
         let store = self.linked_keyspace()?.1.store().clone();
         if revision > store.revision() || !has_same_revision(&etcd.inside, &store, revision).await? {
             return Err(differs(revision));
         }
+        let mut delay = Delay { awaited: (store.revision(), Instant::now()), is_long: false };
         drop(store);
         let mut tidy_at = Instant::now();
         loop {
             let (link, keyspace) = self.linked_keyspace()?;
-            if !link.difference.is_empty() {
-                return Err(Stop::Ended(link.difference.clone()));
+            if let Some(difference) = link.difference.clone() {
+                return Err(Stop::Ended(difference));
             }
             let newest = keyspace.store().revision();
-            let last = newest.min(standby.revision + PER_VIEW);
-            while standby.revision < last && (link.phase == Phase::Draining || Instant::now() < tidy_at) {
+            if standby.revision < newest {
                 self.replay_next(&mut standby, &keyspace).await?;
             }
+            delay.note(standby.revision, newest);
             let gets_on = standby.revision > revision || standby.revision == newest;
             if link.phase == Phase::Draining && standby.revision == newest {
                 self.hand_back(&mut standby, &link, &keyspace).await?;
@@ -99,7 +127,11 @@ impl Etcd {
                 standby.tidy(&keyspace).await?;
                 self.report(
                     Some(standby.revision),
-                    if gets_on { String::new() } else { link.trouble.clone() },
+                    if gets_on {
+                        delay.is_long.then_some(MoveCause::SlowStandby)
+                    } else {
+                        link.trouble.clone()
+                    },
                 )
                 .await?;
                 tidy_at = Instant::now() + LEASE_PAUSE;
@@ -118,26 +150,10 @@ impl Etcd {
 
     async fn replay_next(&self, standby: &mut Standby<'_>, keyspace: &Keyspace) -> Result<(), Stop> {
         let (store, before) = (keyspace.store(), standby.revision);
-        if before < store.compacted() {
-            return Err(Stop::Ended("etcd fell behind the history that the cell keeps".to_owned()));
+        if before < oldest_kept(store) {
+            return Err(Stop::Ended(MoveCause::LostHistory));
         }
-        let events =
-            store.events_from(before + 1, |_| false).take_while(|it| it.version.revision == before + 1);
-        let changes: Vec<Change> = events.map(|it| Change::from(&*it.version)).collect();
-        let key = match changes.first() {
-            Some(Change::Put(key, ..) | Change::Delete(KeyRange { start: key, .. })) => {
-                KeyRange::key(key.clone())
-            }
-            _ => {
-                return Err(Stop::Ended(format!(
-                    "the revision {} has no changes, which etcd cannot repeat",
-                    before + 1
-                )));
-            }
-        };
-        // A second copy of the transaction, such as that of a deposed leader, finds the key changed.
-        let written = store.scan(&key, before).flatten().next().map_or(0, |it| it.revision);
-        let guard = Compare { range: key, target: Target::Revision(written), holds_if: [false, true, false] };
+        let changes = Vec::from_iter(changes_of(store, before + 1));
         let changes = match changes.len() > MAX_CHANGES {
             true => {
                 let view = keyspace.clone();
@@ -148,7 +164,11 @@ impl Etcd {
             }
             false => changes,
         };
-        standby.write(guard, changes, keyspace).await
+        match changes[..] {
+            [] => Err(Stop::Ended(MoveCause::EmptyRevision(before + 1))),
+            [Change::Revoke(id)] => standby.revoke(id).await,
+            _ => standby.write(Burst::after(store, before, changes, standby.width), keyspace).await,
+        }
     }
 
     /// The cell takes no more writes, and etcd has them all.
@@ -165,10 +185,12 @@ impl Etcd {
             return Err(OVERTAKEN.into());
         }
         if let Some(danger) = pauses::danger(link, &renewed) {
-            return Ok(self.enter(link.turn, Phase::Leading, danger).await?);
+            return Ok(self.enter(link.turn, Phase::Leading, Some(danger)).await?);
         }
         match standby.etcd.header().await?.revision {
-            revision if revision == standby.revision => Ok(self.enter(link.turn, Phase::Opening, "").await?),
+            revision if revision == standby.revision => {
+                Ok(self.enter(link.turn, Phase::Opening, None).await?)
+            }
             revision => Err(differs(revision)),
         }
     }
@@ -178,55 +200,49 @@ impl Standby<'_> {
     async fn check_fence(&self) -> Result<(), Stop> {
         match self.cell.check_fence().await? {
             Standing::Closed(_) => Ok(()),
-            Standing::Open | Standing::Blocked => Err(Stop::Ended(LOST_FENCE.to_owned())),
+            Standing::Open | Standing::Blocked => Err(Stop::Ended(MoveCause::LostFence)),
             Standing::Abandoned | Standing::Foreign => Err(Stop::Unfenced),
         }
     }
 
-    async fn write(&mut self, guard: Compare, changes: Vec<Change>, keyspace: &Keyspace) -> Result<(), Stop> {
-        let (mut then, mut revoked) = (Vec::new(), None);
-        for change in changes {
-            match change {
-                Change::Put(key, value, lease) => {
-                    if lease != 0 && !self.leases.contains(&lease) {
-                        grant(self.etcd, lease, keyspace.leases().get(lease).map_or(ENDED_TTL, |it| it.ttl))
-                            .await?;
-                        self.leases.insert(lease);
-                    }
-                    then.push(Step::Put(Put {
-                        key,
-                        value: Some(value),
-                        lease: Some(lease),
-                        returns_previous: false,
-                    }));
-                }
-                Change::Delete(range) => then.push(Step::Delete(Delete { range, returns_previous: false })),
-                Change::Revoke(id) => revoked = self.leases.take(&id).or(Some(id)),
-            }
-        }
-        let request = messages::txn(&guarded(guard, then), 0);
+    async fn revoke(&mut self, id: i64) -> Result<(), Stop> {
+        self.leases.remove(&id);
+        let result = self.etcd.call_within((LEASE_REVOKE, &pb::LeaseId { id }), PATIENCE).await;
+        self.advance(result.map(|it| (true, it.header))).await
+    }
+
+    async fn write(&mut self, burst: Burst, keyspace: &Keyspace) -> Result<(), Stop> {
+        let (etcd, before) = (self.etcd, self.revision);
+        let granting = stream::iter(&burst.leases - &self.leases)
+            .map(|id| grant(etcd, id, keyspace.leases().get(id).map_or(ENDED_TTL, |it| it.ttl)));
+        granting.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+        self.leases.extend(burst.leases);
         // etcd drops what its dead leader had, and says so only after seconds.
-        let result = match revoked {
-            Some(id) => self
-                .etcd
-                .call_within((LEASE_REVOKE, &pb::LeaseId { id }), PATIENCE)
-                .await
-                .map(|it| (true, it.header)),
-            None => {
-                self.etcd.call_within((TXN, &request), PATIENCE).await.map(|it| (it.succeeded, it.header))
+        let calls =
+            Vec::from_iter(burst.requests.iter().map(|request| etcd.call_within((TXN, request), PATIENCE)));
+        for (done, result) in join_all(calls).await.into_iter().enumerate() {
+            if result.as_ref().is_ok_and(|it| {
+                !it.succeeded && (before..self.revision).contains(&messages::revision(it.header))
+            }) {
+                // It has overtaken its predecessor, so those after it have failed too.
+                self.width = MAX_REVISIONS.min((3 * self.width + done * 3 / 2) / 4 + 2);
+                return Ok(());
             }
-        };
+            self.advance(result.map(|it| (it.succeeded, it.header))).await?;
+        }
+        self.width = MAX_REVISIONS.min(self.width.max(burst.requests.len() * 5 / 4 + 2));
+        Ok(())
+    }
+
+    /// Checks whether the call for the next revision was done, and has made that very revision.
+    async fn advance(&mut self, result: Result<(bool, Option<pb::Header>), Failed>) -> Result<(), Stop> {
         self.revision += 1;
         match result.map(|(is_done, header)| (is_done, messages::revision(header))) {
             Ok((true, revision)) if revision == self.revision => Ok(()),
             Ok((false, revision)) if revision >= self.revision => Err(OVERTAKEN.into()),
             Ok(_) => self.check_fence().await.and(Err(differs(self.revision))),
-            Err(Failed::Refused(status))
-                if ![Error::LeaseNotFound, Error::TooManyRequests, Error::NoSpace]
-                    .map(Status::from)
-                    .contains(&status) =>
-            {
-                Err(Stop::Ended(format!("etcd refuses the revision {}: {status}", self.revision)))
+            Err(Failed::Refused(status)) if is_final(&status) => {
+                Err(Stop::Ended(MoveCause::RefusedRevision(self.revision, status.to_string())))
             }
             Err(failed) => Err(Status::from(failed).into()),
         }
@@ -236,10 +252,14 @@ impl Standby<'_> {
     async fn tidy(&mut self, keyspace: &Keyspace) -> Result<(), Stop> {
         let (etcd, store) = (self.etcd, keyspace.store());
         self.check_fence().await?;
-        if store.compacted() > self.compacted.max(0) && store.compacted() <= self.revision {
-            let request = pb::CompactionRequest { revision: store.compacted(), physical: false };
+        // Each compaction makes etcd go through all its keys, so it waits until the standby has come that far.
+        if self.awaited_compaction <= self.compacted.max(0) || store.compacted() <= self.revision {
+            self.awaited_compaction = store.compacted();
+        }
+        if (self.compacted.max(0) + 1..=self.revision).contains(&self.awaited_compaction) {
+            let request = pb::CompactionRequest { revision: self.awaited_compaction, physical: false };
             unless(Error::Compacted, etcd.call(COMPACT, &request).await)?;
-            self.compacted = store.compacted();
+            self.compacted = self.awaited_compaction;
         }
         if self.revision < store.revision() {
             return Ok(());
@@ -264,16 +284,10 @@ impl Standby<'_> {
     }
 }
 
-/// etcd limits the operations of a transaction and of one within it together, so many of them are nested in groups.
-fn guarded(guard: Compare, then: Vec<Step>) -> Txn {
-    let outer = |then| Branches { compares: vec![guard], then, otherwise: Vec::new() };
-    if then.len() <= MAX_CHANGES {
-        return Txn(vec![outer(then)]);
-    }
-    let groups =
-        then.chunks(MAX_CHANGES / 2).map(|group| Branches { then: group.to_vec(), ..Branches::default() });
-    let nested = (1..=groups.len() as u32).map(Step::Nested).collect();
-    Txn([outer(nested)].into_iter().chain(groups).collect())
+/// Whether etcd will never take a transaction, as one beyond its limits. Any other error may pass, and the guards make a retry safe.
+fn is_final(status: &Status) -> bool {
+    matches!(status.code, Code::InvalidArgument | Code::ResourceExhausted)
+        && ![Error::TooManyRequests, Error::NoSpace].map(Status::from).contains(status)
 }
 
 async fn grant(etcd: &Upstream, id: i64, ttl: i64) -> Result<(), Status> {

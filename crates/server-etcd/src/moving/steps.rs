@@ -8,7 +8,7 @@ use bramah_cell::internal::{Backoff, until_state, while_leading};
 use bramah_etcd::Status;
 use bramah_etcd::moving::{Standing, fence, is_prepared, standing};
 use bramah_machine::State;
-use bramah_machine::internal::moving::{Link, MoveStep, Phase};
+use bramah_machine::internal::moving::{Link, MoveCause, MoveStep, Phase};
 use bramah_machine::planted::{self, Bug};
 use bramah_server_front::LOOK_EVERY;
 use bramah_server_front::etcd::CALL_LIMIT;
@@ -20,15 +20,6 @@ use crate::service::Etcd;
 
 /// A switch that fails for this long is given up, before the calls that it holds run out of time.
 const SWITCH_LIMIT: Duration = Duration::from_secs(4);
-
-const UNFENCED: &str =
-    "no fence keeps out a certificate for the name root; give the replicas another one, and a password";
-
-const CHANGED: &str = "_etcd/fence-password has changed since the replicas compared it; try again";
-
-const STANDBY_BEHIND: &str = "etcd did not get the last writes in time; try again with fewer writes";
-
-const TAKEN: &str = "the fence was lifted meanwhile, or belongs to another cell";
 
 /// Runs for as long as it is polled.
 pub(crate) async fn carry_out_move(etcd: Arc<Etcd>) {
@@ -95,7 +86,7 @@ impl Etcd {
 
     async fn take_steps(&self) {
         while let Some(link) = self.link() {
-            tracing::info!(phase = ?link.phase, why = link.why, "the move from etcd is in this phase");
+            tracing::info!(phase = ?link.phase, why = link.why.as_ref().map(MoveCause::to_string), "the move from etcd is in this phase");
             tokio::select! {
                 biased;
                 () = self.until_turn_ends(link.turn) => {}
@@ -116,19 +107,18 @@ impl Etcd {
                 Phase::Alone => self.watch_fence(link.turn).await,
                 Phase::Draining => {
                     sleep(SWITCH_LIMIT.saturating_sub(began.elapsed())).await;
-                    self.enter(link.turn, Phase::Leading, STANDBY_BEHIND).await
+                    self.enter(link.turn, Phase::Leading, Some(MoveCause::LateWrites)).await
                 }
                 _ => pending().await,
             };
             if let Some(status) = result.err().filter(|_| began.elapsed() >= SWITCH_LIMIT) {
                 let _ = match link.phase {
                     Phase::Preparing | Phase::Switching => {
-                        self.enter(link.turn, Phase::Opening, status).await
+                        self.enter(link.turn, Phase::Opening, Some(MoveCause::FailedStep(status.to_string())))
+                            .await
                     }
                     Phase::Returning => Ok(()),
-                    _ => {
-                        self.report(None, format!("the fence cannot be lifted: {}", explained(&status))).await
-                    }
+                    _ => self.report(None, Some(MoveCause::StuckFence(explained(&status)))).await,
                 };
             }
             backoff.wait().await;
@@ -141,18 +131,18 @@ impl Etcd {
         let (etcd, auth) = (self.reread_connections().await?, self.linked_keyspace()?.1.auth().clone());
         let (user, password) = etcd.for_fence()?;
         if !standing(&etcd.inside, etcd.id).await?.is_own() {
-            return self.enter(turn, Phase::Opening, TAKEN).await;
+            return self.enter(turn, Phase::Opening, Some(MoveCause::TakenFence)).await;
         }
         if !credentials::is_agreed(link, &etcd)? {
-            return self.enter(turn, Phase::Opening, CHANGED).await;
+            return self.enter(turn, Phase::Opening, Some(MoveCause::ChangedPassword)).await;
         }
         if let Err(status) = self.check_login(&etcd).await {
-            return self.enter(turn, Phase::Opening, status).await;
+            return self.enter(turn, Phase::Opening, Some(MoveCause::FailedStep(status.to_string()))).await;
         }
         // None may be about to expire. An id may also have been granted again, with another time to live.
         let renewed = leases::renew(&etcd.inside, &Vec::from_iter(leases::ids(&etcd.inside).await?)).await?;
         if let Some(danger) = pauses::danger(link, &renewed) {
-            return self.enter(turn, Phase::Opening, danger).await;
+            return self.enter(turn, Phase::Opening, Some(danger)).await;
         }
         let ours = self.linked_keyspace()?.1.leases().clone();
         let changed =
@@ -163,7 +153,7 @@ impl Etcd {
         fence::prepare(&etcd.inside, &auth, user, password, &self.reliance()).await?;
         // These changes have invalidated JWTs. Calls that wait for new ones should not wait for the switch as well.
         let _ = etcd.outside.header().await;
-        self.enter(turn, Phase::Switching, "").await
+        self.enter(turn, Phase::Switching, None).await
     }
 
     async fn take_over(&self, turn: u64) -> Result<(), Status> {
@@ -171,7 +161,7 @@ impl Etcd {
         let (user, password) = etcd.for_fence()?;
         // The cell may have been down since it prepared the fence.
         if !is_prepared(&etcd.inside, etcd.id).await? {
-            return self.enter(turn, Phase::Opening, TAKEN).await;
+            return self.enter(turn, Phase::Opening, Some(MoveCause::TakenFence)).await;
         }
         self.confirm_turn(turn).await?;
         let is_open = planted::is(Bug::SwitchUnfenced);
@@ -181,7 +171,13 @@ impl Etcd {
         let (standing, revision) =
             tokio::try_join!(biased; standing(&etcd.inside, etcd.id), self.revision_of_etcd(&etcd))?;
         if !matches!(standing, Standing::Closed(_)) && !is_open {
-            return self.enter(turn, Phase::Opening, if standing.is_own() { UNFENCED } else { TAKEN }).await;
+            return self
+                .enter(
+                    turn,
+                    Phase::Opening,
+                    Some(if standing.is_own() { MoveCause::RootCertificate } else { MoveCause::TakenFence }),
+                )
+                .await;
         }
         let behind = |_| refusal("the copy did not get the last writes in time");
         timeout(CALL_LIMIT / 2, self.until_revision(revision)).await.map_err(behind)?;
@@ -210,6 +206,6 @@ impl Etcd {
         if standing.is_own() {
             self.take_step(link.turn, MoveStep::SetAuthRevision(fence::auth_revision(inside).await?)).await?;
         }
-        self.enter(link.turn, Phase::Following, &link.why).await
+        self.enter(link.turn, Phase::Following, link.why.clone()).await
     }
 }

@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bramah_cell::Cell;
-use bramah_machine::internal::moving::Phase;
+use bramah_machine::internal::moving::{has_held_history, in_charge};
+use bramah_machine::internal::{SetCapacity, room_for_history};
 use bramah_machine::keyspace::{Operation, Store};
 use bramah_machine::{HISTORY_VERSION, State};
 use bramah_server_front::warnings::room::{is_nearly_full, mebibytes};
 use tokio::time::Instant;
 
 use crate::options::EtcdOptions;
-use crate::room::room_for_history;
 
 /// Kubernetes reads and compacts at revisions that are five minutes old.
 const RECENT: Duration = Duration::from_secs(330);
@@ -42,7 +42,8 @@ impl Demands {
         let is_busy = store.needs_sweeping() || state.keyspace().is_importing();
         let empty_revision = (!is_busy && needs_empty_revision(&state)).then(|| store.revision() + 1);
         let possible = store.compacted().max(1) + 1..=store.revision();
-        let by_size = match self.excess.filter(|_| !is_busy) {
+        // What a standby still needs would count twice.
+        let by_size = match self.excess.filter(|_| !is_busy && !has_held_history(&store)) {
             // Not in the pool of long reads: a compaction would wait there behind the lists of clients.
             Some(excess) => cell.read_long(move |_| excess.revision(&store)).await.ok()?,
             None => 0,
@@ -118,6 +119,7 @@ impl Retention {
             let advice = match limit == self.bytes {
                 true if self.keeps_recent => "finish the upgrade of the cell, or set `etcd.history_bytes`",
                 true => "raise or remove `etcd.history_bytes`",
+                false if SetCapacity::of(state).is_of_disk => "add disk space, or raise the quota of /",
                 false => "add memory, or raise the quota of /",
             };
             format!(
@@ -134,7 +136,7 @@ impl Retention {
 fn needs_empty_revision(state: &State) -> bool {
     let store = state.keyspace().store();
     state.version() >= HISTORY_VERSION
-        && state.move_phase().is_none_or(|phase| phase == Phase::Alone)
+        && in_charge(state).is_cell_alone()
         && store.compacted() == store.revision()
         && store.history_bytes() > room_for_history(state)
 }

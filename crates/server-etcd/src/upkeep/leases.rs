@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use bramah_cell::{Cell, LongEntries};
-use bramah_machine::State;
-use bramah_machine::internal::moving::Phase;
+use bramah_machine::internal::moving::in_charge;
 use bramah_machine::keyspace::Operation;
 use tokio::time::Instant;
 
@@ -34,8 +33,7 @@ impl<'a> Expiry<'a> {
         let (ends_leases, now_ms) = (self.could_be_renewed(), self.cell.estimated_time_ms());
         let (next_end, state_ms) =
             self.cell.read(|state| (state.keyspace().leases().next_end(), state.time_ms()));
-        let (ends_ms, _) =
-            next_end.filter(|_| self.cell.read(State::move_phase).is_none_or(Phase::is_writable))?;
+        let (ends_ms, _) = next_end.filter(|_| self.cell.read(in_charge).is_cell())?;
         let is_due = (ends_leases && ends_ms < now_ms) || now_ms.saturating_sub(state_ms) > TIME_STEP_MS;
         is_due.then_some(Operation::Upkeep { ends_leases, compacts_to: None })
     }

@@ -21,6 +21,7 @@ pub fn write(sources: &Sources<'_>) -> String {
     write_backups(&mut text, sources.backups.as_ref(), &status);
     write_consensus(&mut text, &status, &counts, sources.cell.leader_priority());
     write_links(&mut text, &sources.cell.links());
+    write_spares(&mut text, sources.cell);
     write_disk(&mut text, &status, &counts);
     write_contents(&mut text, &status, &counts);
     write_keyspace(&mut text, sources);
@@ -120,6 +121,16 @@ fn write_consensus(text: &mut MetricsText, status: &Status, counts: &Counts, pri
     text.counter("repairs_total", "Number of repairs of the data folder, across restarts")
         .set(counts.repairs);
     text.counter("snapshots_total", "Number of snapshots written or received").set(counts.snapshots);
+}
+
+fn write_spares(text: &mut MetricsText, cell: &bramah_cell::Cell) {
+    use bramah_machine::internal::{roster, spares};
+    text.gauge("spares", "Number of spares of the cell").set(cell.read(spares).len());
+    text.counter("replacements_total", "Number of voters that spares have replaced")
+        .set(cell.read(roster).replacements);
+    let suspended = bramah_cell::internal::suspension(cell).unwrap_or_default();
+    text.gauge("spares_suspended_seconds", "Time until spares may take over again")
+        .set(suspended.as_secs_f64());
 }
 
 fn write_links(text: &mut MetricsText, links: &[LinkStatus]) {

@@ -4,6 +4,7 @@
 pub mod mirror_status;
 pub mod move_status;
 pub mod room;
+mod spares;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use bramah_cell::backup::utc_text;
 use bramah_cell::{Cell, WallClock};
-use bramah_wire::diagnosis::{ANONYMOUS, LOCKS, PLAIN_TEXT, REPAIR};
+use bramah_wire::diagnosis::{ANONYMOUS, LOCKS, PLAIN_TEXT, REPAIR, REPLACEMENT};
 use bramah_wire::tls::{TlsError, roots, server_config};
 use bramah_wire::v1::Warning;
 use parking_lot::Mutex;
@@ -33,11 +34,13 @@ const OTHER_CELL: &str = "other_cell";
 const PANIC: &str = "panic";
 /// A data folder that was deleted while the replica ran. Whatever did that may do it again while the replica is down.
 const DELETED_FOLDER: &str = "deleted_folder";
+/// A vote or a usable spare that is missing, and a clone of a member.
+const MEMBERS: &str = "members";
 /// An audit log that cannot be written or lacks records.
 const AUDIT_LOG: &str = "audit_log";
 
 /// What warnings can be about. These names are in the status and the metrics.
-pub(crate) const TOPICS: [&str; 15] = [
+pub(crate) const TOPICS: [&str; 17] = [
     PLAIN_TEXT,
     ANONYMOUS,
     CERTIFICATE,
@@ -53,12 +56,14 @@ pub(crate) const TOPICS: [&str; 15] = [
     mirror_status::TOPIC,
     LOCKS,
     move_status::TOPIC,
+    MEMBERS,
+    REPLACEMENT,
 ];
 
 /// How often the log repeats the warnings about connections. Backups and the audit log have messages of their own.
 const LOG_EVERY: Duration = Duration::from_secs(12 * 3_600);
-/// How long the status reports a repair.
-const REPAIR_SHOWN_MS: u64 = 24 * 3_600_000;
+/// How long the status reports a repair or a replacement.
+const EVENT_SHOWN_MS: u64 = 24 * 3_600_000;
 /// How often the certificates are read, however often somebody asks.
 const READ_EVERY: Duration = Duration::from_secs(10);
 
@@ -103,6 +108,7 @@ impl Warnings {
         if cell.leadership().borrow().here {
             all.extend(about(mirror_status::TOPIC, cell.read(mirror_status::warnings)));
             all.extend(about(LOCKS, cell.read(mirror_status::about_locks)));
+            all.extend(spares::warnings(cell));
             let problem = cell.read(move_status::of).map(|it| it.problem).filter(|it| !it.is_empty());
             all.extend(about(move_status::TOPIC, problem));
         }
@@ -118,8 +124,9 @@ impl Warnings {
             )
         });
         all.extend(about(OTHER_CELL, namesake));
+        all.extend(about(MEMBERS, bramah_cell::internal::clone_warning(cell)));
         let repairs = cell.repairs();
-        if repairs.count > 0 && WallClock::system().now_ms().abs_diff(repairs.last_ms) < REPAIR_SHOWN_MS {
+        if repairs.count > 0 && WallClock::system().now_ms().abs_diff(repairs.last_ms) < EVENT_SHOWN_MS {
             let (count, time) = (repairs.count, utc_text(repairs.last_ms));
             let text =
                 format!("repair {count} of its data folder, at {time}: {}. Check the disk", repairs.last);

@@ -153,6 +153,7 @@ async fn change_members(call: Call, query: Empty, Json(change): Json<MemberChang
         deadline_ms: call.timeout.as_millis() as u32,
         change: Some(change),
         spare,
+        suspend_spares_ms: None,
     };
     call.front().change_members(&call.identity, call.sender(), request).await?;
     list_members(call, query, ()).await

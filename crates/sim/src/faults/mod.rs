@@ -21,6 +21,7 @@ mod dead_voter;
 mod delay;
 mod disasters;
 mod duplication;
+mod earlier_folder;
 mod ended_session;
 mod ending_tokens;
 mod failed_arrival;
@@ -181,5 +182,6 @@ fn of_cell() -> Vec<Box<dyn Fault>> {
         Box::new(returning_leader::ReturningLeader),
         Box::new(ended_session::EndedSession),
         Box::new(moving_traffic::MovingTraffic),
+        Box::new(earlier_folder::EarlierFolder),
     ]
 }

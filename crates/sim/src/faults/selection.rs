@@ -51,6 +51,7 @@ impl Plan {
                 &["frequent elections"]
             }
             Bug::RevocationEndsAtOnce | Bug::LossUnconfirmed => &["ended session"],
+            Bug::EarlierFolderVotes => &["earlier folder"],
             Bug::RepairCutsLog => &["damage everywhere"],
             Bug::RestoredLocksFree => &["restored cell"],
             Bug::CellNameIgnored => &["foreign cell"],
@@ -106,6 +107,7 @@ impl Plan {
         let mut random = StdRng::seed_from_u64(seed ^ 0x706c_616e);
         let mut names = names_of(&of_cell());
         // They are not drawn at random, so that the seeds which once failed keep their faults.
+        let earlier_folder = names.pop();
         let moving_traffic = names.pop();
         let ended_session = names.pop();
         let returning_leader = names.pop().filter(|_| seed % 8 == 5);
@@ -140,7 +142,8 @@ impl Plan {
             13 | 19 => chosen = of_regions(),
             41 => chosen = names_of(&of_move()),
             45 => chosen.push("preferred leader".to_owned()),
-            6 | 18 => chosen.extend(moving_traffic),
+            1 => chosen.extend(earlier_folder),
+            6 | 18 => chosen.extend(moving_traffic.into_iter().chain(earlier_folder)),
             _ => {}
         }
         Self {

@@ -87,6 +87,7 @@ struct State {
     /// The durable data whose write or sync failed, and since when the process has had time to notice it.
     failed: Option<(String, u64)>,
     damaged: bool,
+    was_exchanged: bool,
     /// Whether a read has failed, which a scrub takes for damage.
     misread: bool,
     /// A page that cannot be read, for as long as its file has this name.
@@ -294,6 +295,12 @@ impl HostDisk {
         let seed = self.inner.random.lock().random();
         let trace = self.inner.trace.lock().clone();
         *self = Self::traced(seed, trace);
+        self.note_exchange();
+    }
+
+    /// Records that the replica has run on another disk.
+    pub(super) fn note_exchange(&self) {
+        self.inner.state.lock().was_exchanged = true;
     }
 
     /// What a snapshot of the disk at this moment holds.
@@ -317,6 +324,9 @@ impl HostDisk {
         }
         if why.contains("no replica of the cell answers") {
             return Explanation::Alone;
+        }
+        if state.was_exchanged && why.contains("is an earlier folder") {
+            return Explanation::Damage;
         }
         // If it fails in another way, it did not recognise the damage (guarantee G-4).
         if state.damaged && why.contains("damaged") {
@@ -434,7 +444,7 @@ impl HostDisk {
     /// Whether a fault has given the replica a reason for a repair.
     pub(super) fn explains_repair(&self) -> bool {
         let state = self.inner.state.lock();
-        state.damaged || state.misread
+        state.damaged || state.misread || state.was_exchanged
     }
 
     /// Adds an operation that fails.

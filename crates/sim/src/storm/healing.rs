@@ -1,5 +1,5 @@
-//! Damage on all replicas, and a voter that is lost for good. These are trials in a healthy cell, because other faults on top
-//! of them could destroy the last copy of an entry.
+//! Damage on all replicas, a voter that is lost for good, and a folder that returns. These are trials in a healthy cell, because
+//! other faults on top of them could destroy the last copy of an entry.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bramah_cell::Change;
 use bramah_cell::internal::make_spare;
+use bramah_machine::internal::roster;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
@@ -128,6 +129,48 @@ impl Storm {
             }
             self.run_for(250);
         }
+    }
+
+    /// A voter runs on an empty disk for a while. After a power cut it has its earlier folder again, and those that have missed the
+    /// last writes boot with it.
+    pub fn return_earlier_folder(&mut self, fault: &'static str) {
+        let mut voters = self.leader_first();
+        voters.shuffle(&mut self.random);
+        let [victim, _, .., writer] = voters[..] else { return };
+        if !self.has_newest_version() || !self.may_damage(victim) {
+            return;
+        }
+        let (behind, number) = (&voters[1..=voters.len() / 2], self.replicas[victim].number);
+        let known = |storm: &Storm| {
+            storm.members().map(|it| it.cell()?.read(roster).folders.get(&number).copied()).min()?
+        };
+        let applied = self.replicas[victim].cell().map(|cell| cell.status().applied_index);
+        self.kill(victim);
+        let volume = self.replicas[victim].disk.copy();
+        volume.note_exchange();
+        self.replace_data(victim);
+        self.expect("the new folder was not recorded", |storm| known(storm) > applied);
+        self.wait_for_recovery("after a replica has booted without its volume");
+        // A replica stores how far its log is committed only with later entries, or when it is idle.
+        self.run_for(3_000);
+        behind.iter().for_each(|replica| self.kill(*replica));
+        let revision_at =
+            |storm: &Storm, at: usize| storm.replicas[at].cell().map(|cell| cell.status().revision);
+        self.expect("a majority has no leader", |storm| storm.leader().is_some());
+        self.write_much(writer);
+        self.run_for(3_000);
+        let revision = revision_at(self, writer);
+        voters.iter().for_each(|replica| self.cut_power(*replica));
+        self.replicas[victim].disk = volume;
+        behind.iter().chain([&victim]).for_each(|replica| self.start_if_down(*replica));
+        let pause = self.random.random_range(0..10_000);
+        self.run_for(pause);
+        voters.iter().for_each(|replica| self.start_if_down(*replica));
+        self.wait_for_recovery("after an earlier folder has returned");
+        self.expect("an earlier folder has cost writes", |storm| {
+            voters.iter().all(|at| revision_at(storm, *at) >= revision)
+        });
+        self.fired(fault);
     }
 
     /// Adds a spare and kills a voter. The leader may restart while it waits or replaces it.

@@ -28,6 +28,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         tally.leave_out(&[("the live move", "it is a command of Bramah")]);
         return Ok(());
     }
+    super::busy_standby::run(&Setting { folder: setting.folder.join("busy"), ..setting.clone() }, tally)?;
     let mut pair = tally.step("bramah etcd follow", || {
         Pair::follow(setting, Cluster::start(&setting.etcd()?, &setting.folder.join("etcd"), 3)?)
     })?;

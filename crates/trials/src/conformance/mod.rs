@@ -8,6 +8,7 @@ mod coredns;
 mod moving;
 mod history;
 mod pair;
+mod busy_standby;
 mod live_move;
 mod python_clients;
 mod rust_client;

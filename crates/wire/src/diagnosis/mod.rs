@@ -33,6 +33,9 @@ pub const REPAIR: &str = "repair";
 /// The topic of warnings about withheld locks. A wait ends by itself, and a fail-over has a warning of its own.
 pub const LOCKS: &str = "locks";
 
+/// The topic of notices about what spares do: a countdown, a suspension, or a replacement that is done.
+pub const REPLACEMENT: &str = "replacement";
+
 /// Whether a warning needs action soon. Plain text and anonymous access do not, because many cells have them on purpose.
 /// Neither does a repair that is done.
 pub fn is_urgent(about: &str) -> bool {
@@ -106,7 +109,11 @@ fn own_problems(replica: &Replica) -> Vec<Problem> {
         problems.push(Problem::new(severity, what, advice).about(Some(number)));
     };
     for warning in status.warnings.iter().filter(|warning| is_urgent(&warning.about)) {
-        let severity = if warning.about == LOCKS { Severity::Notice } else { Severity::Degraded };
+        let severity = if [LOCKS, REPLACEMENT].contains(&&*warning.about) {
+            Severity::Notice
+        } else {
+            Severity::Degraded
+        };
         add(severity, format!("replica {number}: {}", warning.text), "");
     }
     if replica.lag > MAX_LAG {

@@ -1797,6 +1797,9 @@ pub struct ChangeMembersRequest {
     /// With `add`: the learner is a spare, which replaces a voter that has been dead for `replace_after`.
     #[prost(bool, tag = "9")]
     pub spare: bool,
+    /// In place of a change: no spare takes over for this many milliseconds from now.
+    #[prost(uint64, optional, tag = "10")]
+    pub suspend_spares_ms: ::core::option::Option<u64>,
     #[prost(oneof = "change_members_request::Change", tags = "2, 3, 4, 5, 6, 7, 8")]
     pub change: ::core::option::Option<change_members_request::Change>,
 }
@@ -2576,6 +2579,12 @@ pub struct ReadmitReply {
     pub term: u64,
     #[prost(uint64, tag = "2")]
     pub leader: u64,
+    /// The id that the replica's data folder has from now on: the index of the entry that added it again.
+    #[prost(uint64, tag = "3")]
+    pub folder: u64,
+    /// The replica has voted with another folder before.
+    #[prost(bool, tag = "4")]
+    pub had_folder: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IntroduceRequest {
@@ -2603,6 +2612,14 @@ pub struct IntroduceRequest {
     /// With `probe`: the history of the sender's state; 0 if it has none yet.
     #[prost(fixed64, tag = "8")]
     pub history: u64,
+    /// With `probe`: the member that it is for, and the id of the newest folder that the sender knows of it.
+    #[prost(uint64, tag = "9")]
+    pub to: u64,
+    #[prost(uint64, tag = "10")]
+    pub newest_folder: u64,
+    /// The sender asks who is at its own address, and shows this number as its `attempt` meanwhile.
+    #[prost(fixed64, optional, tag = "11")]
+    pub seeks_itself: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IntroduceReply {
@@ -2697,6 +2714,12 @@ pub struct IntroduceReply {
     /// With `capacity_bytes`: its disk sets that, and not its memory. Missing: the lowest bit of the number says so.
     #[prost(bool, optional, tag = "31")]
     pub is_limited_by_disk: ::core::option::Option<bool>,
+    /// For probes: the id of its data folder.
+    #[prost(uint64, tag = "32")]
+    pub folder: u64,
+    /// For probes: the id of the newest folder that it knows of the sender.
+    #[prost(uint64, tag = "33")]
+    pub newest_folder: u64,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {

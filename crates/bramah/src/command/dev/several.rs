@@ -1,6 +1,6 @@
 //! What `bramah dev --cells` adds: the cells know and trust each other.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use bramah_client::{Client, Error};
@@ -36,15 +36,14 @@ pub(super) fn names(list: &str) -> Result<Vec<String>, Failure> {
     Ok(names)
 }
 
-/// Writes the credentials with which mirrors verify their sources, and returns their folder.
-pub(super) fn trust(authority: &Path, cells: &[DevCell]) -> Result<PathBuf, Failure> {
-    let all = authority.with_file_name("mirrors");
-    for folder in cells.iter().map(|cell| all.join(&cell.name)) {
+/// Writes the credentials with which mirrors verify their sources.
+pub(super) fn trust(authority: &Path, cells: &[DevCell], credentials: &Path) -> Result<(), Failure> {
+    for folder in cells.iter().map(|cell| credentials.join(&cell.name)) {
         let copied =
             std::fs::create_dir_all(&folder).and_then(|()| std::fs::copy(authority, folder.join("ca.pem")));
         copied.map_err(|error| Failure::refused(format!("cannot write to {}: {error}", folder.display())))?;
     }
-    Ok(all)
+    Ok(())
 }
 
 /// Adds each cell to the lists of the others. This happens once for a data folder, because its user may change the lists

@@ -79,7 +79,21 @@ pub(super) async fn of_protections(shared: &Shared, args: &EtcdAccess, url: &Etc
                 .to_owned(),
         );
     }
+    if has_older_auth(shared, args, url).await == Some(true) {
+        losses.push(
+            "under Auth, this version of etcd may allow more than the cell, where compactions need the role root, listing leases needs the right to read their keys, and members, alarms and the status need a user: check your clients and jobs"
+                .to_owned(),
+        );
+    }
     losses
+}
+
+/// The cell has the rules of etcd 3.7.
+async fn has_older_auth(shared: &Shared, args: &EtcdAccess, url: &EtcdUrl) -> Option<bool> {
+    newest(shared).await.ok()?.keyspace.filter(|it| it.auth_enabled)?;
+    let version =
+        source::connect(shared, args, url).await.ok()?.call(STATUS, &pb::Empty {}).await.ok()?.version;
+    Some(["3.4.", "3.5.", "3.6."].iter().any(|older| version.starts_with(older)))
 }
 
 fn more<T: PartialOrd>(theirs: Option<T>, ours: Option<T>) -> Option<(T, T)> {

@@ -13,7 +13,7 @@ mod moving;
 mod unfence;
 
 pub(super) use self::copy::copy_keys;
-use bramah_etcd::moving::Order;
+use bramah_etcd::moving::{Order, SwitchChecks};
 
 use crate::cli::{EtcdCommand, Shared};
 use crate::output::Failure;
@@ -27,13 +27,17 @@ pub async fn run(shared: &Shared, command: EtcdCommand) -> Result<(), Failure> {
         EtcdCommand::Import(args) => import::run(shared, &args).await,
         EtcdCommand::Follow(source) => moving::follow(shared, &source.from, &source.access).await,
         EtcdCommand::Switch { back: true, bcrypt_cost, user, .. } => {
-            moving::order(shared, &user, Order::SwitchBack { bcrypt_cost }).await
+            moving::order(shared, &user, Order::SwitchBack { bcrypt_cost }, SwitchChecks::default()).await
         }
-        EtcdCommand::Switch { force, no_root_certificate, bcrypt_cost, user, .. } => {
-            moving::order(shared, &user, Order::Switch { force, no_root_certificate, bcrypt_cost }).await
+        EtcdCommand::Switch {
+            force, no_root_certificate, bcrypt_cost, user, accept_lag, metrics, ..
+        } => {
+            let checks = SwitchChecks { accepts_lag: accept_lag, metrics };
+            moving::order(shared, &user, Order::Switch { force, no_root_certificate, bcrypt_cost }, checks)
+                .await
         }
         EtcdCommand::Finish { discard, force, user } => {
-            moving::order(shared, &user, Order::Finish { discard, force }).await
+            moving::order(shared, &user, Order::Finish { discard, force }, SwitchChecks::default()).await
         }
         EtcdCommand::Unfence(args) => unfence::run(shared, &args).await,
     }

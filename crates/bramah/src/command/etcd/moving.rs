@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bramah_etcd::methods::{IMPORT, MEMBER_LIST};
-use bramah_etcd::moving::{Order, address_of, open_streams};
+use bramah_etcd::moving::{Order, SwitchChecks, address_of, open_streams};
 use bramah_etcd::pb;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -23,6 +23,14 @@ const CHECKING_LIMIT: Duration = Duration::from_secs(150);
 const SWITCH_LIMIT: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
+/// What the fence would otherwise break.
+const CHECKLIST: [&str; 4] = [
+    "point etcd's clients at the cell, also the jobs that compact",
+    "probe etcd with HTTP at /health, because the fence fails `etcdctl endpoint health`",
+    "schedule backups of the cell, because the fence fails `etcdctl snapshot save`",
+    "be ready to give jobs that defragment or back up etcd the user bramah-fence, with the password of the fence",
+];
+
 pub(super) async fn follow(shared: &Shared, url: &EtcdUrl, args: &EtcdAccess) -> Result<(), Failure> {
     let etcd = source::connect(shared, args, url).await?;
     let addresses = members(&etcd, args, url).await?;
@@ -30,12 +38,18 @@ pub(super) async fn follow(shared: &Shared, url: &EtcdUrl, args: &EtcdAccess) ->
     if let Some(moving) = newest(shared)
         .await?
         .etcd_move
-        .filter(|it| it.state == "following" && !it.differs && it.addresses.contains(&addresses[0]))
+        .filter(|it| it.state == "following" && it.addresses.contains(&addresses[0]))
     {
+        if moving.differs {
+            return Err(Failure::refused(format!(
+                "the cell is linked with this etcd already, but {}",
+                moving.problem
+            )));
+        }
         return printer.answer("the cell follows this etcd already", move_json(&moving));
     }
     let mut lost = losses::of_limits(shared, args, url).await?;
-    send(shared, &EtcdUser::default(), &Order::Follow { addresses: addresses.clone() }).await?;
+    send(shared, &EtcdUser::default(), &Order::Follow { addresses: addresses.clone() }.request()).await?;
     // The first token may have expired by now.
     let revision = import::copy(shared, &source::connect(shared, args, url).await?).await?;
     lost.extend(losses::of_protections(shared, args, url).await);
@@ -45,12 +59,13 @@ pub(super) async fn follow(shared: &Shared, url: &EtcdUrl, args: &EtcdAccess) ->
             with_separators(revision.unsigned_abs()),
             addresses.join(",")
         ),
-        "point etcd's clients at the cell, and then run `bramah etcd switch`".to_owned(),
+        "before you run `bramah etcd switch`:".to_owned(),
     ];
+    lines.extend(CHECKLIST.map(|item| format!("  - {item}")));
     lines.extend(lost.iter().map(|loss| format!("WARNING: {loss}")));
     printer.answer(
         lines.join("\n"),
-        json!({ "state": "following", "addresses": addresses, "revision": revision, "losses": lost }),
+        json!({ "state": "following", "addresses": addresses, "revision": revision, "losses": lost, "checklist": CHECKLIST }),
     )
 }
 
@@ -70,10 +85,9 @@ pub(super) async fn members(
     Ok([first].into_iter().chain(others).collect())
 }
 
-async fn send(shared: &Shared, user: &EtcdUser, order: &Order) -> Result<(), Failure> {
+async fn send(shared: &Shared, user: &EtcdUser, order: &pb::ImportRequest) -> Result<(), Failure> {
     let cell = Connection::to_cell(shared).await?.signed_in(user).await?;
-    let Err(status) = cell.with_limit(cell.limit + CHECKING_LIMIT).call(IMPORT, &order.request()).await
-    else {
+    let Err(status) = cell.with_limit(cell.limit + CHECKING_LIMIT).call(IMPORT, order).await else {
         return Ok(());
     };
     Err(match cell.failure(&status) {
@@ -108,11 +122,16 @@ async fn check_no_clients(shared: &Shared) -> Result<(), Failure> {
     }
 }
 
-pub(super) async fn order(shared: &Shared, user: &EtcdUser, order: Order) -> Result<(), Failure> {
+pub(super) async fn order(
+    shared: &Shared,
+    user: &EtcdUser,
+    order: Order,
+    checks: SwitchChecks,
+) -> Result<(), Failure> {
     if order == (Order::Finish { discard: true, force: false }) {
         check_no_clients(shared).await?;
     }
-    send(shared, user, &order).await?;
+    send(shared, user, &checks.request(&order)).await?;
     let printer = Printer { json: shared.is_json() };
     let (wanted, done) = match order {
         Order::Finish { discard: false, .. } => {

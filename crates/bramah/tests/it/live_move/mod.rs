@@ -4,6 +4,7 @@ mod hashing;
 mod lost_fence;
 mod mirrored;
 mod readiness;
+mod upkeep;
 
 use std::process::Command;
 use std::sync::Arc;

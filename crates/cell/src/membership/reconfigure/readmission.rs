@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use bramah_machine::internal::roster;
 use bramah_wire::v1::ReadmitReply;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
@@ -71,7 +72,8 @@ impl Reconfiguration {
         let again = ChangeMembers::AddNodes(BTreeMap::from([(id, member)]));
         let done = self.engine_change(again, true, deadline).await.map_err(refusal)?;
         let leader = done.log_id.committed_leader_id();
-        Ok(ReadmitReply { term: leader.term, leader: leader.node_id })
+        let had_folder = self.machine.read(roster).folders.contains_key(&id);
+        Ok(ReadmitReply { term: leader.term, leader: leader.node_id, folder: done.log_id.index, had_folder })
     }
 
     /// Gives a replica its vote back once it has caught up. It stays a learner if the cell already has as
@@ -104,7 +106,11 @@ impl Reconfiguration {
             self.change(voters, Instant::now() + CHANGE_LIMIT).await.map_err(refusal)?;
         }
         let vote = self.raft.server_metrics().borrow_watched().vote;
-        Ok(ReadmitReply { term: vote.leader_id().term, leader: vote.leader_id().node_id })
+        Ok(ReadmitReply {
+            term: vote.leader_id().term,
+            leader: vote.leader_id().node_id,
+            ..ReadmitReply::default()
+        })
     }
 }
 

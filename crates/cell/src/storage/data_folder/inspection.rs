@@ -17,7 +17,7 @@ impl DataFolder {
         cell: &str,
         replica: u64,
     ) -> Result<Option<Owner>, FolderError> {
-        let Some((found, stage)) = find_identity(disk, path)? else {
+        let Some((found, stage, _)) = find_identity(disk, path)? else {
             return match check_is_empty(disk, path) {
                 Err(error) if !error.is_missing() => Err(error),
                 _ => Ok(None),

@@ -75,7 +75,8 @@ impl DataFolder {
             .ok_or(FolderError::Damaged { path: path.join(IDENTITY), what })?;
         let owner = Owner { cell: cell.to_owned(), cell_id: found.cell_id, replica: found.replica };
         let (entrance, later_lock) = (super::read_marker(&*disk, path)?, parking_lot::Mutex::default());
-        Ok(Self { disk, path: path.to_owned(), owner, lock, new: false, entrance, later_lock })
+        let (id, place) = Default::default();
+        Ok(Self { id, place, disk, path: path.to_owned(), owner, lock, new: false, entrance, later_lock })
     }
 
     /// The replica that the folder belongs to.
@@ -106,25 +107,38 @@ impl DataFolder {
         entrance: Entrance,
     ) -> Result<Option<String>, FolderError> {
         let (_lock, aside) = (lock(disk, path)?, path.join(DAMAGED));
+        // The leader takes a voter for a learner while an earlier repair is unfinished.
+        let entrance = super::read_marker(disk, path)
+            .ok()
+            .flatten()
+            .filter(|it| *it != Entrance::Joining)
+            .map_or(entrance, |_| Entrance::Replacing);
         // First, so that the replica never votes with a part of its files.
-        match write_marker(disk, path, entrance) {
+        let mark = || {
+            write_marker(disk, path, entrance)?;
+            // With neither an identity nor a log, the folder would look like that of another program.
+            read_identity(disk, path)
+                .map(drop)
+                .or_else(|_| write_identity(disk, path, owner, Stage::InUse, 0))
+        };
+        match mark() {
             Err(FolderError::Io { source, .. }) if disk::is_no_space(&source) => {
                 make_room(disk, path).map_err(io_error("make room in", path))?;
-                write_marker(disk, path, entrance)?;
+                mark()?;
             }
             written => written?,
         }
         let move_all = || {
             disk::make_folder(disk, &aside)?;
-            disk.list(&aside)?.iter().try_for_each(|name| disk.remove(&aside.join(name)))?;
+            files_in(disk, &aside)?.iter().try_for_each(|name| disk.remove(&aside.join(name)))?;
             for folder in [LOG, SNAPSHOTS].map(|name| path.join(name)) {
                 disk::make_folder(disk, &folder)?;
-                for name in disk.list(&folder)? {
+                for name in files_in(disk, &folder)? {
                     disk.rename(&folder.join(&name), &aside.join(&name))?;
                 }
                 disk.sync_directory(&folder)?;
             }
-            let names = disk.list(&aside)?;
+            let names = files_in(disk, &aside)?;
             let lengths = names.iter().map(|name| disk.open(&aside.join(name), Access::Read)?.length());
             let bytes = lengths.sum::<io::Result<u64>>()?;
             let has_room = bytes > 0
@@ -136,8 +150,31 @@ impl DataFolder {
             disk.sync_directory(&aside).map(|()| has_room)
         };
         let is_kept = move_all().map_err(io_error("move files to", &aside))?;
-        write_identity(disk, path, owner, Stage::New)?;
+        write_identity(disk, path, owner, Stage::New, 0)?;
         Ok(is_kept.then(|| aside.display().to_string()))
+    }
+
+    /// Whether the path leads to another file system, or to another data folder, than the files that are open. Blocks.
+    pub(crate) fn is_displaced(&self) -> bool {
+        let Some(before) = *self.place.lock() else { return false };
+        let is_gone =
+            |path: &&Path| self.disk.list(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        let now = self.path.ancestors().find(|path| !is_gone(path)).and_then(|path| self.disk.place(path));
+        // A folder that was only deleted leaves no identity.
+        now.is_some_and(|now| {
+            now.directory != before.directory
+                && (now.mount != before.mount || read_identity(&*self.disk, &self.path).is_ok())
+        })
+    }
+
+    /// Keeps the folder at the path from voting until it is readmitted. Returns false if it is not this replica's. Blocks.
+    pub(crate) fn require_readmission(&self) -> Result<bool, FolderError> {
+        match DataFolder::owner_of(&*self.disk, &self.path)? {
+            Some(owner) if owner == self.owner => {
+                write_marker(&*self.disk, &self.path, Entrance::Replacing).map(|()| true)
+            }
+            _ => Ok(false),
+        }
     }
 
     /// Writes the identity again if it is missing or damaged, and returns what was wrong. Blocks.
@@ -147,7 +184,7 @@ impl DataFolder {
     pub(crate) fn restore_identity(&self, has_entered: bool) -> Result<Option<String>, FolderError> {
         let (disk, path) = (&*self.disk, &*self.path);
         let finding = match read_identity(disk, path) {
-            Ok((found, stage)) => {
+            Ok((found, stage, _)) => {
                 return super::check_is_usable(path, &found, stage, self.owner.clone()).map(|()| None);
             }
             Err(FolderError::Damaged { .. }) => "was damaged",
@@ -167,24 +204,32 @@ impl DataFolder {
         if let Some(entrance) = self.entrance.filter(|_| !has_entered) {
             write_marker(disk, path, entrance)?;
         }
-        write_identity(disk, path, &self.owner, Stage::InUse)?;
+        *self.place.lock() = disk.place(path);
+        self.record(Stage::InUse)?;
         Ok(Some(format!("{} {finding}", path.join(IDENTITY).display())))
     }
 
     /// Records that a leader lacks a committed entry. The replica does not start from this folder again. Blocks.
     pub(crate) fn contradicted(&self, index: u64) -> Result<(), FolderError> {
-        write_identity(&*self.disk, &self.path, &self.owner, Stage::Contradicted(index))
+        self.record(Stage::Contradicted(index))
     }
 
     /// Refuses a folder in which that was recorded. Blocks.
     pub(crate) fn check_not_contradicted(&self) -> Result<(), FolderError> {
         match read_identity(&*self.disk, &self.path)? {
-            (_, Stage::Contradicted(index)) => {
+            (_, Stage::Contradicted(index), _) => {
                 Err(FolderError::Contradicted { path: self.path.clone(), index })
             }
             _ => Ok(()),
         }
     }
+}
+
+/// The names in a folder, without the subfolders that other programs have left there.
+fn files_in(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<String>> {
+    let mut names = disk::names_in(disk, folder)?;
+    names.retain(|name| disk.list(&folder.join(name)).is_err());
+    Ok(names)
 }
 
 /// Deletes the log and the snapshots on a full disk. An empty marker needs no block, and is the most cautious one.
@@ -193,7 +238,7 @@ fn make_room(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     disk.sync_directory(path)?;
     for folder in [LOG, SNAPSHOTS, DAMAGED].map(|name| path.join(name)) {
         // A log without its control file is damaged, so an interrupted repair begins again.
-        let mut names = disk::names_in(disk, &folder)?;
+        let mut names = files_in(disk, &folder)?;
         names.sort_by_key(|name| name != CONTROL_NAME);
         for name in names {
             let file = folder.join(name);

@@ -85,7 +85,7 @@ pub(super) fn succeed(disk: &dyn Disk, folder: &Path) -> Result<Succession, Fold
 
 fn take_place(disk: &dyn Disk, folder: &Path) -> Result<Succession, FolderError> {
     let ready = folder.join(READY);
-    let (owner, _) = read_identity(disk, &ready)?;
+    let (owner, ..) = read_identity(disk, &ready)?;
     let before = folder.join(format!("{BEFORE}{:016x}", owner.cell_id));
     disk::make_folder(disk, &before).map_err(io_error("create", &before))?;
     let holds = |at: &Path, name: &str| {

@@ -45,6 +45,15 @@ pub enum Access {
     Create,
 }
 
+/// Where a path leads.
+#[derive(Clone, Copy, Debug)]
+pub struct Place {
+    /// The id of the mount, or else the device.
+    pub(crate) mount: u64,
+    /// The device and the inode.
+    pub(crate) directory: (u64, u64),
+}
+
 /// The file system of a real or simulated disk. All calls block.
 pub trait Disk: Send + Sync + 'static {
     /// Opens a file.
@@ -81,6 +90,11 @@ pub trait Disk: Send + Sync + 'static {
 
     /// The size of the file system that contains `path`, if it is known.
     fn size_bytes(&self, _path: &Path) -> Option<u64> {
+        None
+    }
+
+    /// Where the path of a folder leads now, if that is known.
+    fn place(&self, _path: &Path) -> Option<Place> {
         None
     }
 

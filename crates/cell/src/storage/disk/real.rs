@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread::{self, Thread};
 use std::time::Instant;
 
-use super::{Access, Disk, DiskFile, Lock, Turn, Wake, Worker, reclaim};
+use super::{Access, Disk, DiskFile, Lock, Place, Turn, Wake, Worker, reclaim};
 
 /// How much is written at once when a file is filled with zeros.
 const ZEROS: &[u8] = &[0; 256 << 10];
@@ -97,6 +97,11 @@ impl Disk for RealDisk {
         Some(statistics.f_blocks.saturating_mul(statistics.f_frsize)).filter(|bytes| *bytes > 0)
     }
 
+    fn place(&self, path: &Path) -> Option<Place> {
+        let found = std::fs::metadata(path).ok()?;
+        Some(Place { mount: mount_id(path).unwrap_or(found.dev()), directory: (found.dev(), found.ino()) })
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
@@ -117,6 +122,19 @@ impl Disk for RealDisk {
     fn blocks(&self) -> bool {
         true
     }
+}
+
+/// Unlike the device, this also tells a bind mount from the folder below it.
+#[cfg(target_os = "linux")]
+fn mount_id(path: &Path) -> Option<u64> {
+    use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+    let found = statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
+    (found.stx_mask & StatxFlags::MNT_ID.bits() != 0).then_some(found.stx_mnt_id)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn mount_id(_: &Path) -> Option<u64> {
+    None
 }
 
 /// The part of `rights` that the group has in the folder that contains `path`.

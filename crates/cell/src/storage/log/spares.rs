@@ -241,8 +241,9 @@ impl SpareMaker {
     /// A full disk is not a failure: the maker tries again until there is space (guarantee G-8).
     fn report(&mut self, error: &io::Error, size: u64) {
         self.give_up();
-        let free = self.shared.disk.free_bytes(&self.shared.folder).unwrap_or(0);
-        let shortage = Space::Short { free, needed: size };
+        let free = self.shared.disk.free_bytes(&self.shared.folder).ok();
+        let assumed = if is_no_space(error) { 0 } else { size };
+        let shortage = Space::Short { free: free.unwrap_or(assumed), needed: size };
         let mut spares = self.shared.spares.lock();
         if spares.shortage.is_none() {
             let reason = if is_no_space(error) {

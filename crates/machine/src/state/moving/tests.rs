@@ -229,3 +229,34 @@ fn a_restart_remembers_whether_the_standby_had_ended_and_ends_no_lease() {
         assert!(call(&mut state, Operation::Renew(5)).is_ok() || version == 6);
     }
 }
+
+/// Guarantee V-9.
+#[test]
+fn a_compaction_keeps_what_the_standby_lacks_while_the_history_has_room() {
+    let mut state = following();
+    assert!([Phase::Preparing, Phase::Switching, Phase::Leading].into_iter().all(|it| enter(&mut state, it)));
+    (0..100).for_each(|_| call(&mut state, put("a", 0)).unwrap());
+    call(&mut state, Operation::Compact(101)).unwrap();
+    let kept = |state: &mut State| {
+        *state = reloaded(state);
+        call(state, Operation::Upkeep { ends_leases: false, compacts_to: None }).unwrap();
+        assert_eq!(state.keyspace.store.readable(100), Err(Error::Compacted));
+        assert!(!state.keyspace.store.needs_sweeping());
+        oldest_kept(&state.keyspace.store)
+    };
+    assert_eq!(kept(&mut state), 1);
+    assert!(take(&mut state, MoveStep::Report { reached: 20, trouble: String::new() }));
+    assert_eq!(kept(&mut state), 19);
+    state.tree.quotas.capacity = Some(state.memory_bytes());
+    assert_eq!(kept(&mut state), 100);
+}
+
+#[test]
+fn a_cause_keeps_its_type_in_a_snapshot_and_is_a_text_for_version_6() {
+    let alarms = MoveCause::Alarms(vec![crate::keyspace::Alarm { member: 1, is_corruption: false }]);
+    for (version, stored) in [(7, alarms.clone()), (6, MoveCause::Untyped(alarms.to_string()))] {
+        let mut state = following();
+        assert!(take(&mut state, Consequence::Report(1).step(Some(alarms.clone()), version)));
+        assert_eq!(reloaded(&state).etcd_link().unwrap().trouble, Some(stored));
+    }
+}

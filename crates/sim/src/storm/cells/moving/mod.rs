@@ -49,7 +49,7 @@ impl Storm {
         storm.wait_for_clients(&[follows], "the cell did not follow");
         let early_disks = storm.replicas_of(ETCD).map(|it| it.disk.copy()).collect();
 
-        // Short leases and compactions may end the standby, and then nothing is switched any more.
+        // Short leases may end the standby, and then nothing is switched any more.
         let is_rough = storm.random.random_ratio(1, 3);
         // Distant replicas refuse to switch with the shortest leases.
         let ttl = is_rough.then_some(keyspace::SHORTEST_TTL * if storm.plan.far_apart { 4 } else { 1 });
@@ -100,7 +100,7 @@ impl Storm {
                 ),
             ))
         });
-        (ours != theirs || !link.difference.is_empty())
+        (ours != theirs || link.difference.is_some())
             .then(|| format!("the cell has {ours:?}, and etcd {theirs:?}: {link:?}"))
     }
 
@@ -166,7 +166,7 @@ async fn switch_back_and_forth(application: Application, operator: Arc<Operator>
     }
 }
 
-/// With a time to live, it also holds such leases, and compacts.
+/// With a time to live, it also holds such leases.
 async fn use_keyspace(application: Application, ttl: Option<Duration>) {
     let random = |part: u64| StdRng::seed_from_u64(application.seed ^ part);
     let mut others = tokio::task::JoinSet::new();
@@ -174,7 +174,7 @@ async fn use_keyspace(application: Application, ttl: Option<Duration>) {
     if let Some(ttl) = ttl {
         others.spawn(keyspace::hold_leases(application.clone(), random(2), ttl));
     }
-    keyspace::work(application.clone(), random(3), ttl.is_some()).await;
+    keyspace::work(application.clone(), random(3), true).await;
     others.shutdown().await;
 }
 
