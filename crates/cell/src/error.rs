@@ -172,7 +172,7 @@ pub enum StartError {
     OtherFounders(String),
     /// The folder is empty, and no setting says that the cell is new.
     #[error(
-        "the data folder {0} does not contain a cell yet. For a new cell, start every member with --bootstrap and the same member list; for a new replica of an existing cell, use --join; for a replica that lost its folder, use --replace, so that the others repair it"
+        "the data folder {0} does not contain a cell yet. If it should, check that its volume is mounted. For a new cell, start every member with --bootstrap and the same member list; for a new replica of an existing cell, use --join; for a replica that lost its folder, use --replace, so that the others repair it"
     )]
     NotBootstrapped(String),
 }

@@ -22,7 +22,7 @@ use std::sync::Arc;
 pub use self::embargoes::{notice_at, notices};
 pub use self::fence::LiftFence;
 pub use self::handles::owner_of;
-pub use self::keyspace::{Obstacle, obstacle, room_for_history};
+pub use self::keyspace::{Obstacle, obstacle};
 pub use self::moving::{Consequence, Move, MoveStep, in_charge};
 pub use self::permits::free_permit;
 pub use self::roster::{NoteMembers, Replacement, Roster, roster};
@@ -106,6 +106,12 @@ impl Default for State {
     fn default() -> State {
         State::new()
     }
+}
+
+/// How large the history of the keyspace may be. It never takes the room that the next writes need.
+pub fn room_for_history(state: &State) -> u64 {
+    let keyspace = state.keyspace();
+    state.keyspace_quota().saturating_sub(keyspace.bytes() - keyspace.store().history_bytes()) / 2
 }
 
 impl State {

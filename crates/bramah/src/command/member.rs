@@ -81,7 +81,9 @@ async fn add_spare(shared: &Shared, new: MemberAddresses) -> Result<(), Failure>
     }
     print(
         shared,
-        format!("replica {id} is a spare: it replaces a voter that has been dead for `replace_after`"),
+        format!(
+            "replica {id} is a spare: it replaces a voter that has been dead for `replace_after`, unless `bramah status` warns about it"
+        ),
         &members,
     )
 }

@@ -70,11 +70,12 @@ impl Absences {
         let is_missing = |role: &Standby| matches!(role, Standby::Readmitted { voters } if *voters > voting);
         let missing =
             reserve.standbys.iter().filter(|(_, role)| is_missing(role)).filter_map(|(id, _)| view.peer(*id));
-        self.count(view, reserve, view.voters().chain(missing.clone()));
-
         let spares =
             reserve.standbys.iter().filter(|(_, role)| role.is_spare()).filter_map(|(id, _)| view.peer(*id));
         let spares = spares.filter(|peer| peer.is_up()).map(|peer| (peer, harm(view, reserve, peer)));
+        let has_spare = spares.clone().any(|(_, harm)| harm.is_none());
+        self.count(view, reserve, has_spare, view.voters().chain(missing.clone()));
+
         let ready = spares.clone().filter(|(peer, harm)| harm.is_none() && answers(view, peer));
         let best = ready.max_by_key(|(peer, _)| peer.matched).map(|(peer, _)| peer.id);
         let longest = self.dead_for.iter().max_by_key(|(_, time)| **time);
@@ -88,10 +89,18 @@ impl Absences {
         }
     }
 
-    /// Only the time counts in which the cell has worked without a member, and in which this process has run.
-    fn count<'a>(&mut self, view: &View, reserve: &Reserve, members: impl Iterator<Item = &'a Peer>) {
+    /// Only the time counts in which the cell has worked without a member, and in which this process has run. Without a
+    /// spare that could take over, no countdown is shown, so none runs.
+    fn count<'a>(
+        &mut self,
+        view: &View,
+        reserve: &Reserve,
+        has_spare: bool,
+        members: impl Iterator<Item = &'a Peer>,
+    ) {
         let passed = (view.now - std::mem::replace(&mut self.counted_at, view.now)).min(HANG);
-        let works = reserve.has_leader
+        let works = has_spare
+            && reserve.has_leader
             && view.is_majority(|id| view.peer(id).map_or(view.takes_entries(), |peer| !is_dead(view, peer)));
         let longer = |time: &Duration| if works { *time + passed } else { *time };
         let dead = members.filter(|peer| reserve.replace_after.is_some() && is_dead(view, peer));

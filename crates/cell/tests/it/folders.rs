@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bramah_cell::Tuning;
 use bramah_cell::disk::Disk;
-use bramah_cell::internal::{MemoryUse, clone_warning, outlook};
+use bramah_cell::internal::{clone_warning, outlook};
 use bramah_machine::internal::roster;
 use tokio::time::timeout;
 
@@ -102,7 +102,8 @@ async fn a_clone_with_the_same_settings_stands_aside_and_is_named() {
 /// Guarantee G-18.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_that_is_damaged_again_during_its_repair_is_missed_and_gets_its_vote_back() {
-    let mut trio = Trio::start(small()).await;
+    let disks: [GatedDisk; 3] = Default::default();
+    let mut trio = Trio::start_on(small(), disks.clone().map(|disk| Arc::new(disk) as Arc<dyn Disk>)).await;
     write_last_snapshots(&mut trio).await;
     let damage = async |trio: &mut Trio| {
         trio.kill(3).await;
@@ -111,11 +112,11 @@ async fn a_voter_that_is_damaged_again_during_its_repair_is_missed_and_gets_its_
         trio.start_replica(3).await.unwrap();
     };
     // The snapshot does not fit, so the first repair does not end.
-    trio.gauge = Some(Arc::new(|| MemoryUse { limit: 30_000, hard_limit: 30_000, resident: 0 }));
+    disks[2].gate.change(|state| state.full_for_snapshots = true);
     damage(&mut trio).await;
     until("its vote is missed", || outlook(trio.cell(1)).missing_votes == [3]).await;
-    trio.gauge = None;
     damage(&mut trio).await;
+    disks[2].gate.change(|state| state.full_for_snapshots = false);
     until("it votes", || trio.cell(1).members().iter().filter(|(.., votes)| *votes).count() == 3).await;
 }
 

@@ -336,8 +336,26 @@ async fn a_spare_replaces_a_dead_voter_and_a_plain_learner_does_not() {
 
 /// Guarantee G-18.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_spare_replaces_a_voter_that_dies_while_it_replaces_its_data() {
+async fn a_spare_that_replaces_its_data_remains_a_spare() {
     let mut trio = Trio::start(small()).await;
+    trio.start_replica(4).await.unwrap();
+    let change = Change::Add { id: 4, member: trio.member(4) };
+    trio.cell(1).change_members(change, Instant::now() + LIMIT).await.unwrap();
+    bramah_cell::internal::make_spare(trio.cell(1), 4, Instant::now() + LIMIT).await.unwrap().unwrap();
+    trio.kill(4).await;
+    fs::remove_dir_all(trio.data(4)).unwrap();
+    trio.start_replica_with(4, |config| config.replace = true).await.unwrap();
+    trio.take_part().await;
+    trio.cell(1).read_barrier(Instant::now() + LIMIT).await.unwrap();
+    assert!(trio.cell(1).members().iter().any(|(id, _, votes)| *id == 4 && !votes));
+    assert!(trio.cell(1).read(bramah_machine::internal::spares).contains(&4));
+}
+
+/// Guarantee G-18.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_spare_replaces_a_voter_that_dies_while_it_replaces_its_data() {
+    let disks: [GatedDisk; 3] = Default::default();
+    let mut trio = Trio::start_on(small(), disks.clone().map(|disk| Arc::new(disk) as Arc<dyn Disk>)).await;
     write_last_snapshots(&mut trio).await;
     trio.start_replica(4).await.unwrap();
     let change = Change::Add { id: 4, member: trio.member(4) };
@@ -348,7 +366,7 @@ async fn a_spare_replaces_a_voter_that_dies_while_it_replaces_its_data() {
     trio.kill(3).await;
     fs::remove_dir_all(trio.data(3)).unwrap();
     // The snapshot does not fit, so it never gets its vote back.
-    trio.gauge = Some(Arc::new(|| MemoryUse { limit: 30_000, hard_limit: 30_000, resident: 0 }));
+    disks[2].gate.change(|state| state.full_for_snapshots = true);
     trio.start_replica_with(3, |config| (config.bootstrap, config.replace) = (false, true)).await.unwrap();
     until("it has given up its vote", || members().contains(&(3, false))).await;
     trio.kill(3).await;

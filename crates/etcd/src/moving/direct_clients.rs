@@ -1,5 +1,6 @@
 //! Finds clients that still talk to etcd directly, or to the cell, in the metrics.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bramah_wire::transport::Transport;
@@ -8,7 +9,8 @@ use tokio::time::{sleep, timeout};
 
 use super::upstream::{LABEL, Upstream};
 use crate::client::broken;
-use crate::{Code, Status};
+use crate::methods::MEMBER_LIST;
+use crate::{Code, Status, pb};
 
 /// The cell's own keep-alive streams are brief, so one of the samples has none.
 const SAMPLES: u32 = 10;
@@ -18,8 +20,9 @@ const FETCH_LIMIT: Duration = Duration::from_secs(3);
 const MAX_BYTES: usize = 16 << 20;
 
 /// What the members count together.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 struct Counts {
+    members: BTreeSet<u64>,
     requests: f64,
     own_requests: f64,
     watch_streams: f64,
@@ -29,6 +32,29 @@ struct Counts {
 /// What shows that an etcd has other clients than the cell, which has one watch. Empty if nothing does.
 pub async fn direct_clients(etcd: &Upstream, has_tls: bool) -> Vec<String> {
     sample(etcd, &etcd.addresses, has_tls).await.map_or_else(|why| vec![why], |samples| findings(&samples))
+}
+
+/// The same if the metrics are at the addresses of `metrics`, which must cover every voter of `etcd`.
+pub async fn direct_clients_at(
+    etcd: &Upstream,
+    metrics: &Upstream,
+    has_tls: bool,
+) -> Result<Vec<String>, Status> {
+    let members = etcd.call(MEMBER_LIST, &pb::MemberListRequest::default()).await?.members;
+    let samples = sample(metrics, &metrics.addresses, has_tls).await;
+    Ok(samples
+        .map_or_else(|why| vec![why], |samples| [unread(&members, &samples), findings(&samples)].concat()))
+}
+
+fn unread(members: &[pb::Member], samples: &[Counts]) -> Vec<String> {
+    let is_unread = |member: &&pb::Member| {
+        !member.is_learner && samples.iter().any(|it| !it.members.contains(&member.id))
+    };
+    members
+        .iter()
+        .filter(is_unread)
+        .map(|member| format!("--metrics lacks the member {}", member.name))
+        .collect()
 }
 
 /// How many streams of watches and keep-alives the clients of these replicas have open, as far as their metrics tell.
@@ -54,7 +80,7 @@ async fn sample(etcd: &Upstream, addresses: &[String], has_tls: bool) -> Result<
         for address in addresses {
             if let Err(why) = counts.add_from(&*etcd.transport, address, has_tls).await {
                 return Err(format!(
-                    "the metrics of {address} cannot be read: {why}; if etcd serves them elsewhere, give --metrics"
+                    "the metrics of {address} cannot be read: {why}; start that member, or give --metrics with the right URLs of all members"
                 ));
             }
         }
@@ -91,6 +117,10 @@ impl Counts {
     }
 
     fn add(&mut self, metrics: &str) -> Result<(), Status> {
+        // Several addresses may lead to one member.
+        if member_of(metrics).is_some_and(|id| !self.members.insert(id)) {
+            return Ok(());
+        }
         let (own, mut is_etcd) = (format!("client_api_version=\"{LABEL}\""), false);
         for (series, value) in metrics.lines().filter_map(|line| line.rsplit_once(' ')) {
             let (value, renews) = (value.parse().unwrap_or(0.0), series.contains("\"LeaseKeepAlive\""));
@@ -107,6 +137,11 @@ impl Counts {
         }
         if is_etcd { Ok(()) } else { Err(Status::of(Code::NotFound, "they do not count watch streams")) }
     }
+}
+
+fn member_of(metrics: &str) -> Option<u64> {
+    let (id, _) = metrics.split_once("etcd_server_id{server_id=\"")?.1.split_once('"')?;
+    u64::from_str_radix(id, 16).ok()
 }
 
 /// Without TLS, etcd takes all HTTP/2 for gRPC.
@@ -148,6 +183,20 @@ mod tests {
         );
         counts.add(&text).unwrap();
         counts
+    }
+
+    #[test]
+    fn every_voter_counts_once() {
+        let mut counts = Counts::default();
+        for id in ["a", "b", "b"] {
+            let text =
+                format!("etcd_server_id{{server_id=\"{id}\"}} 1\netcd_debugging_mvcc_watch_stream_total 1\n");
+            counts.add(&text).unwrap();
+        }
+        assert_eq!(counts.watch_streams as u64, 2);
+        let member =
+            |id| pb::Member { id, name: format!("m{id}"), is_learner: id == 13, ..Default::default() };
+        assert_eq!(unread(&[10, 11, 12, 13].map(member), &[counts]), ["--metrics lacks the member m12"]);
     }
 
     #[test]

@@ -20,7 +20,7 @@ mod members;
 
 pub use bramah_machine::internal::moving::Phase;
 pub use cell_user::CellUser;
-pub use direct_clients::{direct_clients, is_used_by_cell, open_streams};
+pub use direct_clients::{direct_clients, direct_clients_at, is_used_by_cell, open_streams};
 pub use members::{address_of, advertised};
 pub use order::{Order, SwitchChecks};
 pub use standing::{Standing, abandon, block_writes, clean_up, is_prepared, standing};

@@ -48,12 +48,6 @@ pub fn obstacle(state: &State, operation: &Operation) -> Option<Obstacle> {
     Some(Obstacle::Embargo(state.notice(embargo)))
 }
 
-/// How large the history may be. It never takes the room that the next writes need.
-pub fn room_for_history(state: &State) -> u64 {
-    let keyspace = state.keyspace();
-    state.keyspace_quota().saturating_sub(keyspace.bytes() - keyspace.store().history_bytes()) / 2
-}
-
 impl State {
     /// The keyspace, without a permission check. Front ends call [`State::keyspace_access`] first.
     pub fn keyspace(&self) -> &Keyspace {

@@ -1,11 +1,12 @@
 //! Checks what an operator asks for, and begins it. The leader does the rest.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_etcd::Status;
 use bramah_etcd::methods::{ALARM, MEMBER_LIST, USER_LIST};
-use bramah_etcd::moving::{CellUser, Order, SwitchChecks, advertised, direct_clients, fence};
+use bramah_etcd::moving::{
+    CellUser, Order, SwitchChecks, advertised, direct_clients, direct_clients_at, fence,
+};
 use bramah_etcd::pb;
 use bramah_machine::State;
 use bramah_machine::internal::LAPSE_VERSION;
@@ -154,13 +155,15 @@ impl Etcd {
         self.note_pauses(link, bcrypt_cost).await?;
         self.check_both_sides().await?;
         let counted_from = (self.revision(), Instant::now());
-        let told = if checks.metrics.is_empty() {
-            Arc::clone(&etcd)
+        let found = if force {
+            Vec::new()
+        } else if checks.metrics.is_empty() {
+            direct_clients(&etcd.outside, etcd.has_tls).await
         } else {
             check_addresses(&checks.metrics)?;
-            Arc::new(self.linked.fresh(link.id, checks.metrics, None).await?)
+            let told = self.linked.fresh(link.id, checks.metrics, None).await?;
+            direct_clients_at(&etcd.inside, &told.outside, told.has_tls).await?
         };
-        let found = if force { Vec::new() } else { direct_clients(&told.outside, told.has_tls).await };
         if !found.is_empty() {
             let found = found.join("; ");
             return Err(refusal(format_args!(

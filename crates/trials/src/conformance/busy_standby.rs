@@ -36,6 +36,8 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
             &format!("{:?}", pair.order(&format!("switch --metrics {}", pair.cell.members[0].peers))),
             "cannot be read",
         )?;
+        let only_one = pair.order(&format!("switch --metrics {}", pair.etcd.address(0)));
+        contains(&format!("{only_one:?}"), "lacks the member")?;
         pair.order(&format!("switch --metrics {}/metrics", pair.etcd.urls()))
     })?;
     let standby = tally.step("the standby catches up after etcd was paused", || catch_up(&pair, full))?;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use bramah_machine::internal::roster;
+use bramah_machine::internal::{roster, spares};
 use bramah_wire::v1::ReadmitReply;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
@@ -76,7 +76,7 @@ impl Reconfiguration {
         Ok(ReadmitReply { term: leader.term, leader: leader.node_id, folder: done.log_id.index, had_folder })
     }
 
-    /// Gives a replica its vote back once it has caught up. It stays a learner if the cell already has as
+    /// Gives a replica its vote back once it has caught up. It stays a learner if it is a spare, or if the cell already has as
     /// many voters as it may have. May be repeated.
     pub(crate) async fn restore_vote(
         &self,
@@ -95,7 +95,9 @@ impl Reconfiguration {
         waits.await?;
         self.check_members(&Ids::from([id])).map_err(refusal)?;
         let others = &self.voters().map_err(refusal)? - &Ids::from([id]);
-        if others.len() >= MAX_VOTERS {
+        if self.machine.read(spares).contains(&id) {
+            tracing::info!(replica = id, "the replica remains a spare");
+        } else if others.len() >= MAX_VOTERS {
             tracing::warn!(
                 replica = id,
                 voters = others.len(),
