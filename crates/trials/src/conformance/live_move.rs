@@ -161,7 +161,7 @@ fn move_with_wrong_file(setting: &Setting, tally: &mut Tally) -> Result<()> {
         all_hold(&holders)
     })?;
     tally.step("that replica keeps the next switch from beginning", || {
-        contains(&refusal(pair.order("switch"))?, "fence-password differs")
+        contains(&refusal(pair.order("switch --timeout 60s"))?, "fence-password differs")
     })
 }
 
