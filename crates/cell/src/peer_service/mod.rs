@@ -62,8 +62,13 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// ask again.
 const READY_WAIT: Duration = Duration::from_millis(20);
 
-/// Larger than the window of one stream, so that a stream that is not read cannot block the others of its lane.
-const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// How many bytes one stream carries in a round trip. They may pile up unread, so a small replica gives them at most this
+/// share of its memory.
+const STREAM_WINDOW_BYTES: [u64; 2] = [1 << 20, 8 << 20];
+const STREAM_WINDOW_SHARE: u64 = 256;
+
+/// The window of a connection, in those of a stream. A stream that is not read must not block the others of its lane.
+const WINDOWS_PER_CONNECTION: u32 = 4;
 
 /// How many calls of a connection may be cancelled before they are read. They pile up while this replica stalls.
 const MAX_CANCELLED_CALLS: usize = 1_024;
@@ -94,11 +99,15 @@ pub(crate) async fn serve(service: PeerService, listener: Box<dyn Listener>) {
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let max_connections = service.network.links.local.config.tuning.max_peer_connections;
     let incoming = transport::incoming(Box::new(PeerListener::new(listener)), max_connections + MAX_SILENT);
+    let gauge = service.replica.machine.gauge.lock().clone();
+    let share = gauge.map_or(u64::MAX, |gauge| gauge().limit / STREAM_WINDOW_SHARE);
+    let window = share.clamp(STREAM_WINDOW_BYTES[0], STREAM_WINDOW_BYTES[1]) as u32;
     let served = tonic::transport::Server::builder()
         // Otherwise the connection of a peer whose host vanished would count as open for ever.
         .http2_keepalive_interval(Some(KEEP_ALIVE))
         .http2_keepalive_timeout(Some(KEEP_ALIVE))
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .initial_stream_window_size(window)
+        .initial_connection_window_size(window * WINDOWS_PER_CONNECTION)
         .http2_max_pending_accept_reset_streams(Some(MAX_CANCELLED_CALLS))
         .add_service(peer)
         .add_service(PeerReportsServer::new(service.clone()))

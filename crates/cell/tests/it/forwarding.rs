@@ -5,12 +5,14 @@ use std::time::Duration;
 use bramah_cell::{Cell, Outcomes, ProposeError, Requests, Tuning};
 use bramah_machine::{
     Answer, Command, Creation, HandleId, Identity, Mode, NodeKind, OnHandle, OpenNode, OpenSession, Path,
-    Principal, Refusal, Request, SessionId, Verb,
+    Principal, Refusal, Request, SessionId, SetContents, Verb,
 };
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::trio::{LIMIT, Trio, add, hits, increment};
+use crate::availability::settled;
+use crate::paused;
+use crate::trio::{LIMIT, Trio, add, hits, increment, path};
 
 async fn done(cell: &Cell, identity: Identity, command: Command) -> Answer {
     let outcome = cell.propose(&Request { identity, command }, Instant::now() + LIMIT).await;
@@ -108,4 +110,24 @@ async fn what_has_no_key_is_done_once_at_most() {
         counted <= asked - undone,
         "{asked} were asked for, {undone} certainly not done, {counted} counted"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn eight_megabytes_at_a_follower_take_at_most_three_round_trips() {
+    let (cell, round_trip) = (settled(3).await, Duration::from_millis(40));
+    for (from, to) in [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)] {
+        cell.wires.set(from, to, paused::Path { delay: round_trip / 2, ..Default::default() });
+    }
+    let follower = &cell.replicas[1].cell;
+    // The replicas measure their new distance.
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    paused::write(follower).await;
+    let began = Instant::now();
+    let write = |number| {
+        let (path, contents) = (path(&format!("/{number}")), vec![0; 250_000].into());
+        let set = SetContents { path, contents, if_generation: None, parents: false };
+        done(follower, Identity::Key(vec![number]), Command::SetContents(set))
+    };
+    futures_util::future::join_all((0..32).map(write)).await;
+    assert!(began.elapsed() <= round_trip * 3, "{:?}", began.elapsed());
 }
