@@ -90,6 +90,7 @@ class Relay:
         self.address = ""
         self._port = int(target.rpartition(":")[2])
         self.upload_rate = inf  # In bytes per second.
+        self.reply_delay = 0.0
         self.refusals = 0  # So many further connections are closed at once.
         self._trigger: bytes | None = None
         self._losing = False
@@ -128,4 +129,5 @@ class Relay:
                         server.sendall(data)
                         time.sleep(len(data) / self.upload_rate)
                     elif not mute:
+                        time.sleep(self.reply_delay)
                         client.sendall(data)

@@ -472,3 +472,16 @@ def test_a_lock_is_lost_when_its_number_is_given_out_again() -> None:
         client._inner._runtime.post(lambda: Handle(session, "/other", opened, earlier.changes))
         eventually(lambda: not lock.held)
         eventually(lambda: session.handles.get(number, earlier) is not earlier)
+
+
+def test_a_far_replica_is_left_for_a_near_one(
+    cell: Cell, relay: Relay, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bramah._core.distances._FIRST_PAUSE", 0.2)
+    relay.reply_delay = 0.1
+    with bramah.connect(relay.address, timeout=PATIENCE) as client:
+        session = client._inner._session
+        number = session.id
+        session.add_addresses(cell.addresses[:1])
+        eventually(lambda: session._addresses.current == cell.addresses[0])
+        assert session.id == number

@@ -248,6 +248,7 @@ func (k *Keeper) step(clock *clock) {
 	k.checkLease(clock)
 	k.checkStream(clock)
 	k.route(clock)
+	k.checkDistance(clock)
 	k.checkEpoch(clock)
 	if s := k.stream; s != nil && !s.sending && !s.endSent && k.session.ended == nil {
 		if request := k.nextRequest(clock); request != nil {

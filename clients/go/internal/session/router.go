@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -42,6 +43,9 @@ type router struct {
 
 	writes      int
 	writesSince time.Time
+
+	distances  distances
+	surveyedAt time.Time
 }
 
 // attempt is a stream that is not open yet.
@@ -53,6 +57,7 @@ type attempt struct {
 func newRouter(addresses []string) router {
 	return router{
 		addresses: addresses, cursor: rand.N(len(addresses)), errors: map[string]error{}, attempts: map[string]*attempt{},
+		distances: distances{},
 	}
 }
 
@@ -142,6 +147,7 @@ func (k *Keeper) route(clock *clock) {
 			r.nextAsk = clock.now.Add(moveInterval)
 			k.askForSuccessor()
 		}
+	case r.distances.isFarther(leader.GetAddress(), s.address):
 	case r.busy(clock.now) && !k.closed && slices.Contains(r.addresses, leader.GetAddress()):
 		if clock.reached(s.openedAt.Add(minStay)) && clock.reached(r.nextMove) {
 			r.nextMove = clock.now.Add(moveInterval)
@@ -251,6 +257,7 @@ func (k *Keeper) onMembers(members []*pb.Member) {
 			r.addresses = append(r.addresses, a)
 		}
 	}
+	maps.DeleteFunc(r.distances, func(a string, _ time.Duration) bool { return !slices.Contains(r.addresses, a) })
 }
 
 // AddAddresses gives further places to look for the cell, whose replicas may all have moved. They count until the cell

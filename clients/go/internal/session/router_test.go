@@ -266,3 +266,21 @@ func TestARefusalToResumeCountsOnlyFromTheOwnCell(t *testing.T) {
 		})
 	}
 }
+
+func TestAFarLeaderIsLeftForTheNearestReplica(t *testing.T) {
+	play(t, func(t *testing.T, s *script) {
+		s.learnFiveReplicas()
+		s.away.Store(&distances{"a": 80 * time.Millisecond, "b": 8 * time.Millisecond, "c": 30 * time.Millisecond})
+		s.accept(1, "")
+		Equal(t, s.address, "b")
+		for range busyWrites {
+			s.start(&pb.Increment{})
+			s.answer("")
+		}
+		select {
+		case p := <-s.dials:
+			t.Fatalf("it moved on to %s", p.address)
+		case <-time.After(time.Hour):
+		}
+	})
+}

@@ -25,6 +25,7 @@ type script struct {
 	t         *testing.T
 	dials     chan *pipe
 	successor chan *pb.Leader
+	away      atomic.Pointer[distances] // If it is set, other addresses do not answer.
 }
 
 // pipe is one stream.
@@ -59,6 +60,17 @@ func (s *script) AwaitLeader(ctx context.Context, _ string, _ uint64) (*pb.Leade
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+}
+
+func (s *script) RoundTrip(_ context.Context, address string) (time.Duration, error) {
+	away := s.away.Load()
+	if away == nil {
+		return 0, nil
+	}
+	if took, answers := (*away)[address]; answers {
+		return took, nil
+	}
+	return 0, io.EOF
 }
 
 func (p *pipe) Send(request *pb.SessionRequest) error {

@@ -22,6 +22,8 @@ type Dialer interface {
 	Dial(ctx context.Context, address string) (Conn, error)
 	// AwaitLeader waits until the replica knows a leader whose term is greater than the given one.
 	AwaitLeader(ctx context.Context, address string, term uint64) (*pb.Leader, error)
+	// RoundTrip measures how long the replica takes for a call that needs no other replica.
+	RoundTrip(ctx context.Context, address string) (time.Duration, error)
 }
 
 // Conn is a session stream. If Send fails, Recv reports why.

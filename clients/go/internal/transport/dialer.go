@@ -12,6 +12,7 @@ import (
 	"net"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -43,11 +44,26 @@ func (d *Dialer) Dial(ctx context.Context, address string) (session.Conn, error)
 	return d.open(ctx, address, "/bramah.v1.Bramah/Session")
 }
 
+const followMethod = "/bramah.leader.v1.Leadership/Follow"
+
+// RoundTrip implements [session.Dialer].
+func (d *Dialer) RoundTrip(ctx context.Context, address string) (time.Duration, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	s, err := d.open(ctx, address, followMethod)
+	if err != nil {
+		return 0, err
+	}
+	began := time.Now()
+	err = errors.Join(s.SendMsg(new(pb.FollowRequest)), s.CloseSend(), s.RecvMsg(new(pb.LeaderReport)))
+	return time.Since(began), err
+}
+
 // AwaitLeader implements [session.Dialer].
 func (d *Dialer) AwaitLeader(ctx context.Context, address string, term uint64) (*pb.Leader, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	s, err := d.open(ctx, address, "/bramah.leader.v1.Leadership/Follow")
+	s, err := d.open(ctx, address, followMethod)
 	if err != nil {
 		return nil, err
 	}

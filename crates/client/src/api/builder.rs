@@ -295,6 +295,7 @@ impl ClientBuilder {
                 security: (self.security, self.transport),
                 pool: Arc::new(Pool::new(Arc::clone(&transport), TIMEOUTS)),
                 leader_lookups: Arc::default(),
+                distances: Arc::default(),
                 transport,
                 seed: self.seed,
                 cache_bytes: self.cache_bytes,

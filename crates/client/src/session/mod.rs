@@ -7,6 +7,7 @@
 //! Each module uses only those above it.
 
 pub(crate) mod addresses;
+pub(crate) mod distances;
 pub(crate) mod leader_lookup;
 pub(crate) mod retry_budget;
 pub(crate) mod runtime;

@@ -8,6 +8,7 @@ use bramah_wire::pool::Pool;
 use bramah_wire::transport::Transport;
 
 use super::cache::clock::Clock;
+use super::distances::Distances;
 use super::leader_lookup::LeaderLookups;
 use super::security::Security;
 use super::token::Token;
@@ -55,6 +56,7 @@ pub(crate) struct Settings {
     /// The connections of the sessions that have these settings.
     pub(crate) pool: Arc<Pool>,
     pub(crate) leader_lookups: Arc<LeaderLookups>,
+    pub(crate) distances: Arc<Distances>,
     pub(crate) seed: Option<u64>,
     pub(crate) cache_bytes: usize,
     pub(crate) cache_clock: Clock,

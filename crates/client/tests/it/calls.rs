@@ -41,7 +41,7 @@ async fn a_broken_connection_neither_loses_nor_doubles() {
     let cell = Cell::start(3).await;
     let client = cell.client().connect().await.unwrap();
     cell.behave(1, |replica| replica.acts.push_back(Act::DoAndBreak));
-    cell.behave(2, |replica| replica.acts.push_back(Act::Break));
+    (2..=3).for_each(|other| cell.behave(other, |replica| replica.acts.push_back(Act::Break)));
     assert_eq!(increments(&client, 100).await, (1..=100).collect::<Vec<_>>());
     assert_eq!(cell.counter("/c"), 100);
     let messages = cell.messages();

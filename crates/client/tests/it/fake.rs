@@ -60,6 +60,8 @@ pub(crate) struct Behaviour {
     pub(crate) stopped: bool,
     /// Does not extend the lease when a keep-alive asks for it.
     pub(crate) extends_nothing: bool,
+    /// How long a question about the leader takes.
+    pub(crate) round_trip: Duration,
     pub(crate) leader: Option<v1::Leader>,
     /// The name of its cell. Like an older replica, it does not check the name that the client expects.
     pub(crate) cell: &'static str,
@@ -166,6 +168,7 @@ impl Cell {
             opens: VecDeque::new(),
             acts: VecDeque::new(),
             then: Act::Answer,
+            round_trip: Duration::ZERO,
             stopped: false,
             extends_nothing: false,
             leader: None,
@@ -461,6 +464,10 @@ impl Leadership for Replica {
     type FollowStream = UnboundedReceiverStream<Result<LeaderReport, Status>>;
 
     async fn follow(&self, _: Request<FollowRequest>) -> Result<Response<Self::FollowStream>, Status> {
+        let round_trip = self.cell.state().behaviours[&self.replica].round_trip;
+        if !round_trip.is_zero() {
+            tokio::time::sleep(round_trip).await;
+        }
         let (reports, outgoing) = mpsc::unbounded_channel();
         let mut state = self.cell.state();
         let behaviour = &state.behaviours[&self.replica];

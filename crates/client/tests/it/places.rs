@@ -59,10 +59,10 @@ async fn a_leader_out_of_reach_leaves_the_session_where_it_is() {
         assert_eq!(client.counter("/c").increment(1).await.unwrap(), value);
     }
     assert_eq!(client.session().unwrap().replica, 1);
-    assert_eq!(cell.network.attempts(&address(2)), 1, "it isn't tried all the time");
+    assert_eq!(cell.network.attempts(&address(2)), 2, "it isn't tried all the time");
     settle().await;
     sleep(Duration::from_secs(10)).await;
-    assert_eq!(cell.network.attempts(&address(2)), 2, "but again later");
+    assert!((3..=4).contains(&cell.network.attempts(&address(2))), "but again later");
 }
 
 #[tokio::test(start_paused = true)]

@@ -114,3 +114,44 @@ async fn a_session_leaves_a_replica_that_answers_keep_alives_slowly() {
     }
     assert!(replica_of(&client) == 2 && (3..=10).contains(&answered), "after {answered} answers");
 }
+
+#[tokio::test(start_paused = true)]
+async fn sessions_spread_over_the_near_replicas_and_avoid_a_far_leader() {
+    let cell = Cell::start(4).await;
+    for (replica, ms) in [(1, 1), (2, 3), (3, 30), (4, 80)] {
+        cell.behave(replica, |it| {
+            (it.round_trip, it.leader) = (Duration::from_millis(ms), Some(leader(3, 5)))
+        });
+    }
+    let mut sessions = Vec::new();
+    for seed in 0..20 {
+        let client = cell.client().addresses([address(seed % 4 + 1)]).seed(seed).connect().await.unwrap();
+        sessions.push((client.watch("/a").await.unwrap(), client));
+    }
+    let replicas = || sessions.iter().map(|(_, client)| replica_of(client)).collect::<BTreeSet<_>>();
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(
+        sessions.iter().filter(|(_, client)| replica_of(client) > 2).count(),
+        5,
+        "those that began at the leader"
+    );
+    sleep(MINUTE).await;
+    assert_eq!(replicas(), [1, 2].into());
+    cell.kill(1);
+    sleep(MINUTE * 10).await;
+    assert_eq!(replicas(), [2].into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_was_only_busy_turns_out_to_be_near() {
+    let cell = Cell::start(2).await;
+    (1..=2).for_each(|replica| cell.behave(replica, |it| it.leader = Some(leader(2, 5))));
+    cell.behave(2, |it| it.round_trip = Duration::from_millis(50));
+    let client = cell.client().addresses([address(1)]).connect().await.unwrap();
+    let _watch = client.watch("/a").await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(replica_of(&client), 1);
+    cell.behave(2, |it| it.round_trip = Duration::ZERO);
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(replica_of(&client), 2);
+}

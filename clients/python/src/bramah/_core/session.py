@@ -28,6 +28,7 @@ from ..errors import (
 from . import clock
 from .addresses import Addresses
 from .calls import Call, Calls, Result
+from .distances import Distances
 from .inbox import Changes, Inbox
 from .lease import Action, Lease
 from .runtime import log, notify, traceparent
@@ -85,6 +86,7 @@ class Session:
         self._calls = Calls()
         self._watches = Watches()
         self._addresses = Addresses(options.addresses, fixed=options.fixed_addresses)
+        self._distances = Distances(options)
         self._changes = Changes()
         self._stream: Stream | None = None
         self._attempts: dict[str, _Attempt] = {}
@@ -297,7 +299,9 @@ class Session:
                 self._send(self._stream, now)
                 self._renew(now)
             if now >= self._attempt_at(now):
-                self._begin_attempt(now)
+                self._begin_attempt(self._addresses.next(self._attempts), now)
+            elif self._is_served and len(self._addresses) > 1 and self._distances.begin_survey(now):
+                self.spawn(self._move_nearer())
             self._set_timer(now)
         except Exception as error:
             self._crash(error)
@@ -327,8 +331,13 @@ class Session:
             return inf
         return max(due, *(attempt.slow_at for attempt in self._attempts.values()))
 
-    def _begin_attempt(self, now: float) -> None:
-        address = self._addresses.next(self._attempts)
+    async def _move_nearer(self) -> None:
+        stream = self._stream
+        address = await self._distances.nearer(self._last_address, self._addresses.candidates(()))
+        if address and stream is self._stream and not self._attempts and not self._closed:
+            self._begin_attempt(address, clock.now())
+
+    def _begin_attempt(self, address: str, now: float) -> None:
         head_start = max((self.lease.valid_until - now) / len(self._addresses), _MIN_HEAD_START)
         self._attempts[address] = _Attempt(self.spawn(self._connect(address)), now + head_start)
 
@@ -392,6 +401,7 @@ class Session:
         self._check_history(first.opened, seen)
         self.id, self.cell, self._last_address = first.opened.session, first.opened.cell, address
         self._addresses.connected(address, now)
+        self._distances.connected(now)
         self._addresses.learn_members(first.opened.members)
         # The lease comes after the rest of the reply, which may report a lost lock.
         length, first.lease_ms = max(first.lease_ms, first.opened.lease_ms) / 1000, 0

@@ -38,6 +38,7 @@ _PREFIX = struct.Struct(">BI")
 _MAX_REPLY_BYTES = 16 << 20
 _RECEIVE_WINDOW = 4 << 20
 _LOOKUP_TIMEOUT = 10.0
+_TIMED_PING = b"distance"
 _NOT_A_REPLICA = "this is not the client port of a Bramah replica"
 
 
@@ -61,6 +62,7 @@ class Stream(asyncio.Protocol):
         self._outgoing = bytearray()
         self._speaks_http2 = False
         self._has_replied = False
+        self._ping_answered_at = 0.0
         self._is_refused = False  # The connection then outlasts the stream, for `ask_cell`.
         self._cell: str | None = None
         self._transport: asyncio.Transport | None = None
@@ -105,6 +107,18 @@ class Stream(asyncio.Protocol):
             raise Unavailable(f"the replica refused the session, and did not name its cell: {cause}")
         return self._cell
 
+    async def round_trip(self, timeout: float) -> float:
+        """Times a ping, on a stream without a session."""
+        changes, began = Changes(), time.perf_counter()
+        self.on_change, self._ping_answered_at = changes.notify, 0.0
+        if not self.error:
+            self._http.ping(_TIMED_PING)
+            self._flush()
+        await changes.until(lambda: self._ping_answered_at or self.error, timeout)
+        if not self._ping_answered_at:
+            raise self.error or Unavailable("no answer in time")
+        return self._ping_answered_at - began
+
     def close(self, error: Error | None = None) -> None:
         if self.error or not self._transport or self._pid != os.getpid():
             return
@@ -144,8 +158,7 @@ class Stream(asyncio.Protocol):
         self._speaks_http2 = True
         match event:
             case h2.events.PingAckReceived():
-                self.has_moved = True
-                self._uplink.answered(time.monotonic())
+                self._ping_answered(event.ping_data)
             case _ if self._is_refused and getattr(event, "stream_id", None) == _STREAM_ID:
                 pass
             case h2.events.DataReceived():
@@ -165,6 +178,13 @@ class Stream(asyncio.Protocol):
                 if "TLS" in reason:
                     raise TlsRefused("the replica accepts only TLS: pass tls=bramah.Tls(ca_file=...)")
                 raise Unavailable(f"the replica closed the connection {reason}".strip())
+
+    def _ping_answered(self, ping: bytes) -> None:
+        self.has_moved = True
+        if ping == _TIMED_PING:
+            self._ping_answered_at = time.perf_counter()
+        else:
+            self._uplink.answered(time.monotonic())
 
     def _take(self, stream_id: int, message: bytes) -> None:
         if stream_id == _STATUS_ID:

@@ -191,7 +191,7 @@ impl Client {
         let (mut settings, runtime) = (self.cells.local.further_settings(), self.runtime().clone());
         settings.addresses = addresses.iter().map(|address| split_scheme(address).0.to_owned()).collect();
         settings.addresses.iter().try_for_each(|address| check_address(address))?;
-        (settings.cell, settings.leader_lookups) = Default::default();
+        (settings.cell, settings.leader_lookups, settings.distances) = Default::default();
         let (own, plain) = &settings.security;
         let begins_tls = !settings.is_secure && addresses.iter().any(|address| split_scheme(address).1);
         if let Some(security) =

@@ -101,7 +101,11 @@ impl Session {
             if self.end.refused_since().is_some() {
                 return;
             }
-            if let Some(address) = self.leader_elsewhere(link).filter(|_| now >= self.leader.next_move()) {
+            if self.survey.is_none() && self.needs_distances(link, now) {
+                self.survey = self.settings.distances.survey(&self.settings.pool, now);
+            }
+            let may_move = now >= self.leader.next_move() && !self.awaits_distances();
+            if let Some(address) = self.leader_elsewhere(link).filter(|_| may_move) {
                 let address = address.to_owned();
                 tracing::debug!(from = %link.address, to = %address, "moving the session to the leader");
                 self.start_attempt(address, Purpose::MoveToLeader);
@@ -135,12 +139,33 @@ impl Session {
 
     /// The leader's address, if the session should use the leader and `link` leads to another replica.
     fn leader_elsewhere(&self, link: &Link) -> Option<&str> {
-        let leader = self.leader.get().filter(|_| self.placement.wants_leader())?;
-        (leader.replica != link.replica && !leader.address.is_empty()).then_some(&*leader.address)
+        let leader = self.leader.get().filter(|it| it.replica != link.replica && !it.address.is_empty())?;
+        self.uses_leader().then_some(&*leader.address)
+    }
+
+    /// A far leader makes reads slower, and writes no faster.
+    fn uses_leader(&self) -> bool {
+        let is_near = |leader: &v1::Leader| self.settings.distances.is_near(&leader.address);
+        self.placement.wants_leader()
+            && (self.settings.route.is_some() || self.leader.get().is_none_or(is_near))
+    }
+
+    /// Only a session that is about to choose a replica measures, so a short command does not.
+    fn needs_distances(&self, link: &Link, now: Instant) -> bool {
+        let is_off_leader = self.leader.get().is_some_and(|leader| leader.replica != link.replica);
+        self.settings.route.is_none()
+            && (self.placement.has_settled() || (is_off_leader && now >= self.leader.next_move()))
+    }
+
+    fn awaits_distances(&self) -> bool {
+        self.survey.is_some() && !self.settings.distances.are_known()
     }
 
     fn better_replica(&self, link: &Link, now: Instant) -> Option<&str> {
-        match self.placement.destination(link.replica, now)? {
+        if self.uses_leader() || self.awaits_distances() {
+            return None;
+        }
+        match self.placement.destination(link.replica, &self.settings.distances, now)? {
             Destination::Address(address) => Some(address),
             Destination::AnyOther => self.addresses.other_replica(),
         }
@@ -149,6 +174,8 @@ impl Session {
     pub(super) fn learn_members(&mut self, members: &[v1::Member]) {
         if !members.is_empty() {
             self.addresses.update_members(members);
+            let addresses = members.iter().map(|member| &*member.client_address);
+            self.settings.distances.learn_members(addresses.filter(|address| !address.is_empty()));
             self.placement.learn_members(members, &mut self.random);
         }
     }
@@ -252,7 +279,12 @@ impl Session {
         std::mem::take(&mut self.view.lock().listed).iter().for_each(|it| self.addresses.learn(it, 0));
         match attempt.purpose {
             Purpose::MoveToLeader => self.leader.move_failed(now),
-            Purpose::Spread | Purpose::Hedged => {}
+            Purpose::Spread => {
+                if self.link.as_ref().is_some_and(|link| !self.settings.distances.is_near(&link.address)) {
+                    self.placement.pass_over(&attempt.address);
+                }
+            }
+            Purpose::Hedged => {}
             Purpose::FindMajority => self.leader.search_failed(now, &mut self.random),
             Purpose::Connect => {
                 self.reconnect.attempt_failed();
@@ -382,7 +414,7 @@ impl Session {
 
     fn link_due(&self, link: &Link) -> Option<Instant> {
         let settled = self.attempt.is_none() && !self.end.is_ending() && self.end.refused_since().is_none();
-        let may_move = settled && self.leader_elsewhere(link).is_some();
+        let may_move = settled && self.leader_elsewhere(link).is_some() && !self.awaits_distances();
         let search = self.next_search().filter(|_| settled).map(|(_, at)| at);
         let doubt = self.doubt().filter(|_| self.lookup.is_none()).map(|(_, at)| at);
         let renewal = self.lease.next_due(|due| aligned(&self.settings, due));

@@ -1,5 +1,5 @@
 //! At which replica a session should be (guarantee F-4): a busy one at the leader, where writes take the shortest way, one that
-//! is quiet or only reads at a replica of its own choice, and none at a slow replica.
+//! is quiet or only reads at a near replica of its own choice, and none at a slow replica.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -7,9 +7,10 @@ use std::time::Duration;
 use bramah_wire::v1;
 use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::seq::SliceRandom;
 use tokio::time::Instant;
 
+use crate::session::distances::Distances;
 use crate::session::settings::Route;
 
 /// A session is busy from this many writes in one period on, until a period has fewer.
@@ -35,14 +36,30 @@ pub(super) enum Destination<'a> {
     AnyOther,
 }
 
+struct Home {
+    replica: u64,
+    /// The address that the cell advertises, if any.
+    advertised: Box<str>,
+    /// The address at which the session began.
+    given: Option<Box<str>>,
+}
+
+impl Home {
+    fn address(&self) -> &str {
+        self.given.as_ref().unwrap_or(&self.advertised)
+    }
+}
+
 pub(super) struct Placement {
     /// `None`: the writes decide.
     route: Option<Route>,
     is_busy: bool,
     writes: usize,
     period_ends: Instant,
-    /// The replica for quiet times, with its address.
-    home: Option<(u64, String)>,
+    /// The first period is over.
+    has_settled: bool,
+    /// The members in the order that this session prefers. The first near one is its home for quiet times.
+    homes: Vec<Home>,
     /// The next replica that opens the session becomes its home.
     adopts_next: bool,
     slow_answers: u32,
@@ -60,7 +77,8 @@ impl Placement {
             is_busy: !is_spread,
             writes: 0,
             period_ends: now + PERIOD,
-            home: None,
+            has_settled: false,
+            homes: Vec::new(),
             adopts_next: is_spread,
             slow_answers: 0,
             patience: random.random_range(SLOW_ANSWERS),
@@ -73,9 +91,14 @@ impl Placement {
     pub(super) fn count_writes(&mut self, writes: usize, now: Instant) {
         if now >= self.period_ends {
             (self.is_busy, self.writes, self.period_ends) = (self.writes >= BUSY_WRITES, 0, now + PERIOD);
+            self.has_settled = true;
         }
         self.writes += writes;
         self.is_busy |= self.writes >= BUSY_WRITES;
+    }
+
+    pub(super) fn has_settled(&self) -> bool {
+        self.has_settled
     }
 
     pub(super) fn wants_leader(&self) -> bool {
@@ -86,19 +109,33 @@ impl Placement {
     pub(super) fn connected(&mut self, replica: u64, address: &str) {
         self.slow_answers = 0;
         if std::mem::take(&mut self.adopts_next) {
-            self.home = Some((replica, address.to_owned()));
+            self.homes = vec![Home { replica, advertised: Box::default(), given: Some(address.into()) }];
         }
     }
 
-    /// Chooses a home among the voters, unless the session has one there.
+    /// New members come last, in a random order with the voters first.
     pub(super) fn learn_members(&mut self, members: &[v1::Member], random: &mut StdRng) {
-        let is_home =
-            |member: &v1::Member| self.home.as_ref().is_some_and(|(home, _)| *home == member.replica);
-        if self.route.is_none() && !members.iter().any(is_home) {
-            let voters: Vec<_> =
-                members.iter().filter(|member| member.voter && !member.client_address.is_empty()).collect();
-            self.home = voters.choose(random).map(|member| (member.replica, member.client_address.clone()));
-        }
+        self.homes.retain_mut(|home| {
+            let member = members.iter().find(|member| member.replica == home.replica);
+            member.inspect(|member| home.advertised = member.client_address.as_str().into());
+            member.is_some() && !home.address().is_empty()
+        });
+        let is_new = |member: &&v1::Member| self.homes.iter().all(|home| home.replica != member.replica);
+        let mut new =
+            Vec::from_iter(members.iter().filter(is_new).filter(|it| !it.client_address.is_empty()));
+        new.shuffle(random);
+        new.sort_by_key(|member| !member.voter);
+        let home = |it: &v1::Member| Home {
+            replica: it.replica,
+            advertised: it.client_address.as_str().into(),
+            given: None,
+        };
+        self.homes.extend(new.into_iter().map(home));
+    }
+
+    /// Prefers all other members to the one at this address.
+    pub(super) fn pass_over(&mut self, address: &str) {
+        self.homes.sort_by_key(|home| home.address() == address);
     }
 
     /// Notes how long the answer to a KeepAlive took. If the cell has stretched the lease, it is slow everywhere.
@@ -107,16 +144,20 @@ impl Placement {
         self.slow_answers = if is_slow { self.slow_answers + 1 } else { 0 };
     }
 
-    /// Where the session should move now from this replica. The task asks at least as often as it sends KeepAlives.
-    pub(super) fn destination(&self, replica: u64, now: Instant) -> Option<Destination<'_>> {
-        if self.wants_leader() {
-            return None;
-        }
+    /// Where the session should move now from this replica, unless it uses the leader. The task asks at least as often as
+    /// it sends KeepAlives.
+    pub(super) fn destination(
+        &self,
+        replica: u64,
+        distances: &Distances,
+        now: Instant,
+    ) -> Option<Destination<'_>> {
         if self.is_leaving(now) {
             return Some(Destination::AnyOther);
         }
-        let (_, address) = self.home.as_ref().filter(|(home, _)| self.route.is_none() && *home != replica)?;
-        (now >= self.next_move).then_some(Destination::Address(address))
+        let home = self.homes.iter().find(|home| distances.is_near(&home.advertised))?;
+        let moves = self.route.is_none() && home.replica != replica && now >= self.next_move;
+        moves.then_some(Destination::Address(home.address()))
     }
 
     fn is_leaving(&self, now: Instant) -> bool {
@@ -159,12 +200,15 @@ mod tests {
             let mut placement = Placement::new(None, false, now, &mut random);
             placement.learn_members(&members(), &mut random);
             placement.count_writes(BUSY_WRITES - 1, now);
-            assert!(placement.wants_leader() && placement.destination(9, now).is_none());
+            assert!(placement.wants_leader());
             let later = now + PERIOD;
             placement.count_writes(0, later);
-            let (home, address) = placement.home.clone().expect("a home");
-            assert_eq!(placement.destination(9, later), Some(Destination::Address(&address)));
-            assert_eq!(placement.destination(home, later), None);
+            let (home, address) = (placement.homes[0].replica, placement.homes[0].address().to_owned());
+            assert_eq!(
+                placement.destination(9, &Distances::default(), later),
+                Some(Destination::Address(&address))
+            );
+            assert_eq!(placement.destination(home, &Distances::default(), later), None);
             homes[home as usize - 1] += 1;
             placement.count_writes(BUSY_WRITES, later);
             placement.count_writes(0, later + PERIOD);
@@ -181,14 +225,17 @@ mod tests {
         placement.connected(1, "r1:1");
         let answer = |placement: &mut Placement, round_trip, is_stretched| {
             (0..*SLOW_ANSWERS.end()).for_each(|_| placement.answered(SLOW * 2, round_trip, is_stretched));
-            placement.destination(1, now) == Some(Destination::AnyOther)
+            placement.destination(1, &Distances::default(), now) == Some(Destination::AnyOther)
         };
         assert!(!answer(&mut placement, Duration::ZERO, true) && !answer(&mut placement, SLOW, false));
         assert!(answer(&mut placement, Duration::ZERO, false));
         placement.pause(now, &mut random);
         placement.connected(2, "r2:1");
-        assert_eq!(placement.destination(2, now), None);
-        assert_eq!(placement.destination(2, now + BACKOFF.1), Some(Destination::Address("r1:1")));
+        assert_eq!(placement.destination(2, &Distances::default(), now), None);
+        assert_eq!(
+            placement.destination(2, &Distances::default(), now + BACKOFF.1),
+            Some(Destination::Address("r1:1"))
+        );
         assert!(!answer(&mut placement, Duration::ZERO, false), "it does not move on at once");
     }
 }

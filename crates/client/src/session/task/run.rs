@@ -18,7 +18,7 @@ use tonic::Status;
 use super::state::{Attempt, RevisionRead, Session};
 use crate::error::Error;
 use crate::session::calls::{Answer, is_transient};
-use crate::session::leader_lookup::{Lookup, Successor};
+use crate::session::leader_lookup::Successor;
 use crate::session::link::{self, Link, OpenError, OpenReply};
 use crate::session::lock_state::Ended;
 use crate::session::queue::TaskRequest;
@@ -30,6 +30,7 @@ enum Event {
     Reply(Result<Option<v1::SessionReply>, Status>),
     Attempted(Box<Attempt>, Result<(Link, OpenReply), OpenError>),
     LookedUp(Option<Successor>),
+    Surveyed,
     RevisionRead(Answer),
     Confirmed,
     /// The reader of the paused watch with this number has caught up.
@@ -61,7 +62,8 @@ impl Session {
             biased;
             reply = next_reply(&mut self.link) => Event::Reply(reply),
             event = next_attempt(&mut self.attempt, &mut self.hedged) => event,
-            found = next_lookup(&mut self.lookup) => Event::LookedUp(found),
+            found = result_of(&mut self.lookup) => Event::LookedUp(found),
+            () = result_of(&mut self.survey) => Event::Surveyed,
             answer = next_revision(&mut self.revision_read) => Event::RevisionRead(answer),
             () = confirmed(&mut self.confirmation), if !self.settings.confirms_on_close => Event::Confirmed,
             number = self.watches.drained() => Event::Drained(number),
@@ -83,6 +85,7 @@ impl Session {
                     self.drop_link();
                 }
             }
+            Event::Surveyed => self.survey = None,
             Event::Confirmed => self.confirmation = None,
             Event::Drained(number) => self.watches.resume(number),
             Event::Calls | Event::Room | Event::Time => {}
@@ -362,9 +365,9 @@ async fn next_attempt(newest: &mut Option<Attempt>, hedged: &mut Vec<Attempt>) -
     .await
 }
 
-async fn next_lookup(lookup: &mut Option<Lookup>) -> Option<Successor> {
-    match lookup {
-        Some(lookup) => lookup.await,
+async fn result_of<F: Future + Unpin>(work: &mut Option<F>) -> F::Output {
+    match work {
+        Some(work) => work.await,
         None => std::future::pending().await,
     }
 }

@@ -21,6 +21,7 @@ use crate::session::addresses::Addresses;
 use crate::session::cache::protocol::CacheProtocol;
 use crate::session::cache::store::Store;
 use crate::session::calls::{Answer, Calls};
+use crate::session::distances::Survey;
 use crate::session::events::SessionEvent;
 use crate::session::handles::Handles;
 use crate::session::leader_lookup::Lookup;
@@ -113,6 +114,7 @@ pub(crate) struct Session {
     pub(super) leader: KnownLeader,
     /// The search for a newer leader, while the current one is silent.
     pub(super) lookup: Option<Lookup>,
+    pub(super) survey: Option<Survey>,
     pub(super) placement: Placement,
     pub(super) doubt: Doubt,
     /// Messages wait for the connection, which accepts no further ones for now.
@@ -175,6 +177,7 @@ impl Session {
             reconnect: Reconnect::new(now),
             leader: KnownLeader::new(now),
             lookup: None,
+            survey: None,
             placement,
             doubt: Doubt::default(),
             blocked: false,

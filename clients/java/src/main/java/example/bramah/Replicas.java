@@ -29,6 +29,7 @@ final class Replicas {
     static final double ATTEMPT = 2500;
 
     private final Settings settings;
+    private final Distances distances = new Distances(this::roundTrip);
     private volatile List<String> addresses;
     private String current;
     private HttpClient http;
@@ -52,6 +53,26 @@ final class Replicas {
         if (current.equals(address)) {
             current = addresses.get((addresses.indexOf(address) + 1) % addresses.size());
         }
+    }
+
+    /** Looks for a nearer replica in the background, if that is due. */
+    private void checkDistance(String from) {
+        if (addresses.size() > 1 && from.equals(current()) && distances.beginSurvey(from, Threads.now())) {
+            Threads.start("distances", () -> move(from, distances.nearest(from, addresses)));
+        }
+    }
+
+    private synchronized void move(String from, String to) {
+        current = current.equals(from) ? to : current;
+    }
+
+    private double roundTrip(String address) {
+        var probe = new Request("GET", "");
+        probe.target = "/livez";
+        double sent = Threads.now();
+        return send(address, probe, sent + ATTEMPT)
+                .handle((answer, error) -> error == null ? Threads.now() - sent : Threads.NEVER)
+                .join();
     }
 
     /** Adds the addresses of the members to the given ones. A failure changes nothing. */
@@ -117,6 +138,7 @@ final class Replicas {
 
     /** One attempt. {@link #failure} explains why it has failed. */
     CompletableFuture<HttpResponse<byte[]>> send(String address, Request request, double deadline) {
+        checkDistance(address);
         long timeout = Threads.left(deadline);
         var exchange = begin(address, request, timeout, HttpResponse.BodyHandlers.ofByteArray());
         var limited = exchange.thenApply(Replicas::successful).orTimeout(timeout, TimeUnit.MILLISECONDS);
