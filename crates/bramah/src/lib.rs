@@ -16,19 +16,33 @@ pub mod demo;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::CommandFactory;
+use clap::{CommandFactory, Parser, Subcommand};
 
-use cli::{Cli, Command};
+use cli::{Cli, Command, Helper};
 use output::{Exit, Failure, Printer};
 
 /// Runs the command line, and returns the exit code.
 pub fn main() -> ExitCode {
+    // Parsing all commands takes most of the time of a helper, and several huge pages of a replica.
+    match std::env::args_os().nth(1).as_ref().and_then(|name| name.to_str()) {
+        Some("server") => _ = memory_limit::suspend_huge_pages(),
+        Some(name) if Helper::has_subcommand(name) => {
+            if let Ok(helper) = Helper::try_parse() {
+                return finish(run_helper(&helper), false);
+            }
+        }
+        _ => {}
+    }
     let cli = match Cli::read(std::env::args_os()) {
         Ok(cli) => cli,
         Err(error) => return refuse_arguments(&error),
     };
     let as_json = cli.shared.is_json();
-    let failure = run(cli).err();
+    finish(run(cli), as_json)
+}
+
+fn finish(result: Result<(), Failure>, as_json: bool) -> ExitCode {
+    let failure = result.err();
     log::finish(failure.as_ref(), as_json);
     failure.map_or(Exit::Done, |failure| failure.exit).into()
 }
@@ -72,9 +86,9 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Session(args) => block_on(command::session::run(&shared, args)),
         Command::Cell(args) => block_on(command::cells::cell(&shared, args)),
         Command::Mount(args) => block_on(command::cells::mount(&shared, args)),
-        Command::Tied(args) => command::tied::run(&args),
-        Command::Supervise(args) => block_on(command::job::supervise(&args)),
-        Command::Listen(args) => block_on(command::job::listen(&args)),
+        Command::Tied(args) => run_helper(&Helper::Tied(args)),
+        Command::Supervise(args) => run_helper(&Helper::Supervise(args)),
+        Command::Listen(args) => run_helper(&Helper::Listen(args)),
         Command::Interrupted => command::job::interrupted(),
         Command::Token(args) => block_on(command::token::run(&shared, args)),
         Command::Cert(args) => command::cert::run(&shared, args),
@@ -85,6 +99,14 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Status(args) => block_on(command::status::run(&shared, args)),
         Command::Ready(args) => block_on(command::ready::run(&shared, &args)),
         Command::Top(args) => block_on(command::top::run(&shared, args)),
+    }
+}
+
+fn run_helper(helper: &Helper) -> Result<(), Failure> {
+    match helper {
+        Helper::Tied(args) => command::tied::run(args),
+        Helper::Supervise(args) => block_on(command::job::supervise(args)),
+        Helper::Listen(args) => block_on(command::job::listen(args)),
     }
 }
 

@@ -22,6 +22,14 @@ pub struct RunArgs {
     pub command_line: Vec<OsString>,
 }
 
+/// The processes that every job starts.
+#[derive(Debug, clap::Parser)]
+pub(crate) enum Helper {
+    Tied(TiedArgs),
+    Supervise(SuperviseArgs),
+    Listen(ListenArgs),
+}
+
 /// `bramah tied`: how other commands start a process that ends with them.
 #[derive(Debug, Args)]
 pub struct TiedArgs {

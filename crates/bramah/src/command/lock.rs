@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::connect::{client, client_for_lock};
 use super::holding::{explaining_wait, lost_or_in_jeopardy, wait_for_former_holders, withheld};
-use super::job::{self, Ended, Job, Signals, asked_to_end};
+use super::job::{self, Ended, Job, Launch, Signals, asked_to_end};
 use super::{PAGE, table};
 use crate::cli::{LockArgs, LockCommand, Shared};
 use crate::output::{Exit, Failure, Printer};
@@ -35,11 +35,16 @@ async fn hold(shared: &Shared, args: &LockArgs, name: &str, signals: &mut Signal
     job::check(&args.run.command_line)?;
     let connecting = client_for_lock(shared, "bramah lock", name, Duration::ZERO);
     let client = signals.unless_asked_to_end(connecting).await.ok_or_else(asked_to_end)??;
+    // The supervisor starts during the wait, so that the next holder need not wait for that. An error shows later.
+    let mut launch = job_of(&client, args, &[]).launch().ok();
     let done = match args.count {
-        None => run_under_lock(&client, args, name, signals).await,
-        Some(count) => run_under_permit(&client, args, name, count, signals).await,
+        None => run_under_lock(&client, args, name, &mut launch, signals).await,
+        Some(count) => run_under_permit(&client, args, name, count, &mut launch, signals).await,
     };
     client.close().await;
+    if let Some(unused) = launch {
+        unused.cancel().await;
+    }
     done
 }
 
@@ -47,6 +52,7 @@ async fn run_under_lock(
     client: &Client,
     args: &LockArgs,
     name: &str,
+    launch: &mut Option<Launch>,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
     let mut request = client.lock(name).parents().lock_delay(lock_delay(args));
@@ -80,7 +86,7 @@ async fn run_under_lock(
     };
     let client = &client.session_for(&lock.sequencer().path).await?;
     let lost = lost_or_in_jeopardy(client, || lock.status(), lock.lost());
-    let ended = run_holding(client, args, name, lock.sequencer(), lost, signals).await;
+    let ended = run_holding(client, args, name, lock.sequencer(), launch.take(), lost, signals).await;
     // The end of the session releases the lock. Doing that first would be another log entry.
     client.clone().close().await;
     after(ended?, &format!("the lock {name}"))
@@ -91,6 +97,7 @@ async fn run_under_permit(
     args: &LockArgs,
     name: &str,
     count: usize,
+    launch: &mut Option<Launch>,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
     let semaphore = client.semaphore(name, count)?.lock_delay(lock_delay(args));
@@ -112,7 +119,7 @@ async fn run_under_permit(
     let (permit, _held) = signals.unless_asked_to_end(acquire).await.ok_or_else(asked_to_end)??;
     let client = &client.session_for(&permit.sequencer().path).await?;
     let lost = lost_or_in_jeopardy(client, || permit.status(), permit.lost());
-    let ended = run_holding(client, args, name, permit.sequencer(), lost, signals).await;
+    let ended = run_holding(client, args, name, permit.sequencer(), launch.take(), lost, signals).await;
     // If this fails, the permit is released with the session.
     let _ = permit.release().await;
     after(ended?, &format!("the permit of {name}"))
@@ -123,23 +130,27 @@ async fn run_holding(
     args: &LockArgs,
     name: &str,
     sequencer: &Sequencer,
+    launch: Option<Launch>,
     lost: impl Future<Output = String>,
     signals: &mut Signals,
 ) -> Result<Ended, Failure> {
     let environment = [("BRAMAH_LOCK", name.to_owned()), ("BRAMAH_SEQUENCER", sequencer.to_string())];
+    job_of(client, args, &environment).run_from(launch, signals, lost, std::future::ready(())).await
+}
+
+fn job_of<'a>(client: &'a Client, args: &'a LockArgs, environment: &'a [(&'a str, String)]) -> Job<'a> {
     // With several permits, the lock-delay applies to the permit of a dead process, but not to the lock of the
     // directory: a client that locks the name without `--count` gets it as soon as the session has ended.
     let let_in_after =
         if args.count.is_some_and(|count| count > 1) { Duration::ZERO } else { lock_delay(args) };
-    let job = Job {
+    Job {
         command_line: &args.run.command_line,
-        environment: &environment,
+        environment,
         grace: args.run.grace,
         session: Some((client, let_in_after)),
         shutdown_delay: Duration::ZERO,
         is_reaction: false,
-    };
-    job.run(signals, lost, std::future::ready(())).await
+    }
 }
 
 /// By default, the next holder waits for as long as the command of this one may take to end.

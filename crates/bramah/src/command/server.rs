@@ -40,9 +40,8 @@ pub async fn run(args: ServerArgs) -> Result<(), Failure> {
     let mut signals = Signals::install()?;
     let stop_timeout = settings.stop_timeout;
     let mut options = settings.options.clone();
-    if let Some(limit) = options.memory_limit {
-        crate::memory_limit::adapt_to(limit.min(memory_limit_of("/proc/self").unwrap_or(limit)));
-    }
+    let limit = options.memory_limit.map(|limit| limit.min(memory_limit_of("/proc/self").unwrap_or(limit)));
+    crate::memory_limit::adapt_to(limit.unwrap_or(u64::MAX));
     let backups = settings.backups.clone();
     options.backups =
         backups.map(|settings| schedule(settings, |name| std::env::var_os(name))).transpose()?;

@@ -410,3 +410,24 @@ fn a_failure_of_its_own_has_the_exit_code_that_is_asked_for() {
     let nowhere = ["--addresses", "127.0.0.1:1", "--timeout", "1s", "lock", "--failure-code", "125", "/l"];
     assert_fails(&run(&[&nowhere[..], &["--", "true"]].concat()), 125, &["no session was opened"]);
 }
+
+#[test]
+fn a_waiter_starts_its_supervisor_early_and_needs_it_only_with_the_lock() {
+    let cell = ProcessCell::start(1);
+    let mut holder = Running::start(&cell, &["lock", "/l", "--", "sh", "-c", "echo up; exec sleep 1000"]);
+    assert_eq!(holder.says(), "up");
+    let waiter = || {
+        let waiter = Running::start(&cell, &["lock", "/l", "--", "sh", "-c", "echo $BRAMAH_LOCK"]);
+        soon(PATIENCE, "its helpers wait", || descendants(waiter.0.id()).len() == 2);
+        (descendants(waiter.0.id()), waiter)
+    };
+    let (helpers, mut gives_up) = waiter();
+    gives_up.signal(Signal::TERM);
+    assert_eq!((&*gives_up.says(), wait(&mut gives_up.0, PATIENCE).code()), ("", Some(1)));
+    soon(PATIENCE, "they end", || !helpers.iter().any(|one| runs(one)));
+    let (helpers, mut next) = waiter();
+    tell(&helpers[0], Signal::KILL);
+    soon(PATIENCE, "they end", || !helpers.iter().any(|one| runs(one)));
+    holder.signal(Signal::TERM);
+    assert_eq!((&*next.says(), wait(&mut next.0, PATIENCE).code()), ("/l", Some(0)));
+}

@@ -138,3 +138,25 @@ async fn rm_deletes_a_tree_that_is_too_large_for_one_step() {
     cell.json(&["rm", "-r", "/a"]);
     assert_eq!(client.list("/").await.unwrap(), []);
 }
+
+#[tokio::test]
+async fn a_replica_uses_huge_pages_only_once_it_has_data() {
+    let allows = |process: &str| {
+        std::fs::read_to_string(format!("/proc/{process}/status")).unwrap().contains("THP_enabled:\t1")
+    };
+    let cell = ProcessCell::start(1);
+    let replica = cell.replicas[0].pid().to_string();
+    assert!(!allows(&replica));
+    let client = Client::connect_in_plain_text(&cell.layout.addresses()).await.unwrap();
+    for key in 0..25 {
+        let put = pb::PutRequest {
+            key: vec![key].into(),
+            value: vec![7; VALUE_BYTES].into(),
+            ..Default::default()
+        };
+        client.call(methods::PUT, &put).await.unwrap();
+    }
+    crate::locks::soon(PATIENCE, "it has the setting of its parent again", || {
+        allows(&replica) == allows("self")
+    });
+}

@@ -6,7 +6,16 @@ use rustix::process::Signal;
 
 use super::signals::FORWARDED;
 
-/// Messages to the supervisor.
+/// The first message to the supervisor, in JSON: the command may start.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(super) struct Start {
+    /// Variables to add to its environment.
+    pub(super) environment: Vec<(String, String)>,
+    /// As in [`Instruction::HeldUntil`].
+    pub(super) held_until: Option<u64>,
+}
+
+/// Further messages to the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Instruction {
     /// The lock or leadership is certainly held until this time, in milliseconds of the monotonic clock.

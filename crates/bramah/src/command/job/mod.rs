@@ -15,6 +15,7 @@ mod connection;
 mod processes;
 mod signals;
 mod messages;
+mod launch;
 mod received_signals;
 mod supervisor;
 
@@ -29,15 +30,15 @@ use std::time::Duration;
 use bramah_client::Client;
 use rustix::process::{Pid, Signal, getpid, set_child_subreaper};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::UnixStream;
-use tokio::signal::unix::{self, SignalKind, signal};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
 use self::connection::SupervisorListener;
-use self::messages::{Instruction, Report};
-use self::processes::{Child, descendants, descendants_beside, ended_child, send_signal};
+use self::messages::{Instruction, Report, Start};
+use self::processes::{Child, descendants_beside, ended_child, send_signal};
 use crate::output::{Exit, Failure};
 
+pub(crate) use self::launch::Launch;
 pub(crate) use self::received_signals::listen;
 pub(crate) use self::signals::{Signals, is_ignored};
 pub(crate) use self::supervisor::run as supervise;
@@ -90,16 +91,32 @@ impl Job<'_> {
         lost: impl Future<Output = String>,
         first: impl Future<Output = ()>,
     ) -> Result<Ended, Failure> {
+        self.run_from(None, signals, lost, first).await
+    }
+
+    /// The same with the result of an earlier [`Job::launch`].
+    pub(crate) async fn run_from(
+        &self,
+        launch: Option<Launch>,
+        signals: &mut Signals,
+        lost: impl Future<Output = String>,
+        first: impl Future<Output = ()>,
+    ) -> Result<Ended, Failure> {
         let broken = |error: std::io::Error| Failure::refused(format!("cannot run a command: {error}"));
         // Process 1 becomes the parent of all orphans, and must collect their exit status.
         let mut children = signal(SignalKind::child()).map_err(broken)?;
         if !self.is_reaction {
             set_child_subreaper(Some(getpid())).map_err(|error| broken(error.into()))?;
         }
-        // If a shell became this program by exec, it may have children that do not belong to the command.
-        let others = descendants();
+        let launch = launch.and_then(Launch::if_alive).map_or_else(|| self.launch(), Ok).map_err(broken)?;
+        let others = launch.others();
         let session = self.session.and_then(|(client, _)| client.session()).map(|session| session.session);
-        let line = self.start(&mut children, session).await.map_err(broken)?;
+        let environment = self.environment.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
+        let start = Start {
+            environment: environment.collect(),
+            held_until: self.held_until(session, Duration::MAX).0,
+        };
+        let line = launch.start(&start, &mut children).await.map_err(broken)?;
         let (reports, mut instructions) = line.into_split();
         let mut reports = BufReader::new(reports).lines();
         let mut lost = pin!(lost);
@@ -107,9 +124,9 @@ impl Job<'_> {
         let (mut status, mut why, mut is_told) = (None, None, false);
         let mut latest = Duration::MAX;
         loop {
-            let (instruction, next) = self.held_until(session, latest);
-            if let Some(instruction) = instruction {
-                send(&mut instructions, instruction).await;
+            let (until, next) = self.held_until(session, latest);
+            if let Some(until) = until {
+                send(&mut instructions, Instruction::HeldUntil(until)).await;
             }
             tokio::select! {
                 report = reports.next_line() => match report.ok().flatten().as_deref().map(Report::parse) {
@@ -165,33 +182,24 @@ impl Job<'_> {
         }
     }
 
-    async fn start(&self, children: &mut unix::Signal, session: Option<u64>) -> std::io::Result<UnixStream> {
+    /// Starts the supervisor, but not the command. The environment and the session may still change.
+    pub(crate) fn launch(&self) -> std::io::Result<Launch> {
         let listener = SupervisorListener::begin()?;
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).to_string();
         let lock_delay = self.session.map_or(Duration::ZERO, |(_, lock_delay)| lock_delay);
         let mut supervisor = Command::new(own_executable());
         supervisor.args(["supervise", "--line", &listener.name, "--grace", &milliseconds(self.grace)]);
         supervisor.args(["--lock-delay", &milliseconds(lock_delay)]);
-        if let (Some(Instruction::HeldUntil(until)), _) = self.held_until(session, Duration::MAX) {
-            supervisor.args(["--held-until", &until.to_string()]);
-        }
         supervisor.args(self.is_reaction.then_some("--leave")).arg("--").args(self.command_line);
-        supervisor.envs(self.environment.iter().map(|(name, value)| (*name, value)));
         if self.is_reaction {
             supervisor.stdin(Stdio::null());
         }
-        let supervisor = Pid::from_child(&supervisor.spawn()?);
-        tokio::select! {
-            // This comes first: the supervisor may have connected and ended since.
-            biased;
-            line = listener.answer(supervisor) => line,
-            () = end_of(supervisor, children) => Err(std::io::Error::other("the command's supervisor process has exited")),
-        }
+        Launch::spawn(listener, supervisor)
     }
 
     /// What to tell the supervisor about the lease, and when to send the next message. The client may have a
     /// new session by now, which does not hold the lock. No lease counts beyond the monotonic time `latest`.
-    fn held_until(&self, session: Option<u64>, latest: Duration) -> (Option<Instruction>, Duration) {
+    fn held_until(&self, session: Option<u64>, latest: Duration) -> (Option<u64>, Duration) {
         let now = self.session.and_then(|(client, _)| client.session());
         let left = now.filter(|now| Some(now.session) == session).map(|now| now.lease_left);
         let Some(left) = left.filter(|left| !left.is_zero()) else {
@@ -199,7 +207,7 @@ impl Job<'_> {
             return (None, Duration::from_secs(1));
         };
         let until = u64::try_from(latest.min(supervisor::monotonic() + left).as_millis()).unwrap_or(u64::MAX);
-        (Some(Instruction::HeldUntil(until)), left / MESSAGES_PER_LEASE)
+        (Some(until), left / MESSAGES_PER_LEASE)
     }
 }
 
@@ -230,18 +238,6 @@ async fn kill_all_but(others: &[Pid]) {
             return;
         }
         sleep(KILL_AGAIN).await;
-    }
-}
-
-/// Waits until a child has ended.
-async fn end_of(child: Pid, children: &mut unix::Signal) {
-    loop {
-        match ended_child() {
-            Child::Ended(ended, _) if ended == child => return,
-            Child::Ended(..) => {}
-            Child::None => return,
-            Child::AllRunning => drop(children.recv().await),
-        }
     }
 }
 

@@ -32,6 +32,18 @@ pub(super) fn ended_child() -> Child {
     }
 }
 
+/// Waits until a child has ended.
+pub(super) async fn end_of(child: Pid, children: &mut tokio::signal::unix::Signal) {
+    loop {
+        match ended_child() {
+            Child::Ended(ended, _) if ended == child => return,
+            Child::Ended(..) => {}
+            Child::None => return,
+            Child::AllRunning => drop(children.recv().await),
+        }
+    }
+}
+
 /// Sends a signal. Processes that have ended are ignored. Returns `false` if the process belongs to another
 /// user.
 pub(super) fn send_signal(process: Pid, signal: Signal) -> bool {
@@ -46,6 +58,10 @@ pub(super) fn descendants() -> Vec<Pid> {
 
 /// The same without `others` and their descendants.
 pub(super) fn descendants_beside(others: &[Pid]) -> Vec<Pid> {
+    // Reading /proc takes long on a host with many processes.
+    if !has_children() {
+        return Vec::new();
+    }
     let is_ours = |process: &Pid| !others.contains(process);
     let Some(children) = children_by_parent() else {
         return own_children().into_iter().filter(is_ours).collect();
@@ -111,20 +127,17 @@ fn children_by_parent() -> Option<HashMap<i32, Vec<Pid>>> {
     Some(children)
 }
 
-/// The children of this process, found without /proc.
+/// The children of this process, found without /proc. This takes seconds.
 fn own_children() -> Vec<Pid> {
-    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    children_by(|whom| waitid(whom, options).is_ok())
+    (1..=MOST_PROCESSES).filter_map(Pid::from_raw).filter(|pid| has_child(WaitId::Pid(*pid))).collect()
 }
 
-/// Checks for every possible process id whether it is a child. This takes seconds, so it first checks whether
-/// there is any child at all.
-fn children_by(has_child: impl Fn(WaitId<'_>) -> bool) -> Vec<Pid> {
-    if !has_child(WaitId::All) {
-        return Vec::new();
-    }
-    let is_child = |pid: &Pid| has_child(WaitId::Pid(*pid));
-    (1..=MOST_PROCESSES).filter_map(Pid::from_raw).filter(is_child).collect()
+pub(super) fn has_children() -> bool {
+    has_child(WaitId::All)
+}
+
+fn has_child(which: WaitId<'_>) -> bool {
+    waitid(which, WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT).is_ok()
 }
 
 #[cfg(test)]
@@ -151,16 +164,5 @@ mod tests {
         drop(shell.stdin.take());
         shell.wait().expect("it is our child");
         assert!(!descendants().contains(&child));
-    }
-
-    /// Without /proc, a command would otherwise begin and end seconds later.
-    #[test]
-    fn who_has_no_children_looks_for_none() {
-        let checks = std::cell::Cell::new(0);
-        let has_child = |_: WaitId<'_>| {
-            checks.set(checks.get() + 1);
-            false
-        };
-        assert_eq!((children_by(has_child), checks.get()), (Vec::new(), 1));
     }
 }

@@ -29,7 +29,8 @@ impl Signals {
     /// If signals cannot be handled.
     pub(crate) fn install() -> Result<Self, Failure> {
         // The command ignores the same signals that `nohup` or a shell made this process ignore.
-        let heard = FORWARDED.into_iter().filter(|signal| !is_ignored(*signal));
+        let ignored = ignored();
+        let heard = FORWARDED.into_iter().filter(|signal| ignored & bit(*signal) == 0);
         let stream =
             |wanted: Signal| signal(SignalKind::from_raw(wanted.as_raw())).map(|stream| (wanted, stream));
         let streams: std::io::Result<Vec<_>> = heard.map(stream).collect();
@@ -101,8 +102,11 @@ pub(super) fn bit(signal: Signal) -> u64 {
 /// Whether this process ignores a signal because the process that started it wanted that; `false` without
 /// /proc.
 pub(crate) fn is_ignored(signal: Signal) -> bool {
+    ignored() & bit(signal) != 0
+}
+
+fn ignored() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .is_some_and(|mask| mask & bit(signal) != 0)
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
 }

@@ -7,20 +7,23 @@
 
 use std::collections::HashSet;
 use std::ffi::OsString;
+use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, getpid, set_child_subreaper, setpgid};
 use rustix::time::{ClockId, clock_gettime};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::UnixStream;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::messages::{Instruction, Report};
+use super::messages::{Instruction, Report, Start};
 use super::own_executable;
-use super::processes::{Child, Process, descendants, descendants_in_group_of, ended_child, send_signal};
+use super::processes::{
+    Child, Process, descendants, descendants_in_group_of, end_of, ended_child, send_signal,
+};
 use super::received_signals::{GroupListener, ReceivedSignals, new_signals};
 use super::signals::{ENDING, Signals, bit};
 use crate::cli::SuperviseArgs;
@@ -39,32 +42,48 @@ pub(crate) async fn run(args: &SuperviseArgs) -> Result<(), Failure> {
     let mut signals = Signals::install()?;
     let mut children = signal(SignalKind::child()).map_err(broken)?;
     set_child_subreaper(Some(getpid())).map_err(|error| broken(error.into()))?;
-    let mut holder = super::connection::connect(&args.line).map_err(broken)?;
+    let (instructions, mut holder) = match super::connection::connect(&args.line) {
+        // The holder has not got its lock, and says so itself.
+        Err(error) if error.kind() == ErrorKind::ConnectionRefused => return Ok(()),
+        line => line.map_err(broken)?.into_split(),
+    };
+    let mut instructions = BufReader::new(instructions).lines();
     let mut group = GroupListener::start().await.map_err(broken)?;
+    let Ok(Some(line)) = instructions.next_line().await else {
+        send_signal(group.process, Signal::KILL);
+        end_of(group.process, &mut children).await;
+        return Ok(());
+    };
+    let Start { environment, held_until } =
+        serde_json::from_str(&line).map_err(|error| broken(error.into()))?;
     // Signals that arrived before the command started must be passed on.
-    if new_signals(&mut signals).await != 0 {
+    if signals.drain() != 0 {
         group.new_signals().await;
     }
-    if args.held_until.is_some_and(|until| Duration::from_millis(until) <= monotonic()) {
+    let held_until = held_until.or(args.held_until).map(instant_of);
+    if held_until.is_some_and(|until| until <= Instant::now()) {
         // The holder was paused and did not report in time. If it is gone, it needs no message.
         let _ = holder.write_all(format!("{}\n", Report::Overdue).as_bytes()).await;
         return Ok(());
     }
-    let command = start(&args.command_line).map_err(broken)?;
+    let command = start(&args.command_line, environment).map_err(broken)?;
     // After this, signals to the old group do not reach this process, not even SIGSTOP and SIGKILL.
     setpgid(None, None).map_err(|error| broken(error.into()))?;
     // A signal to the old group must not look like one to all processes.
     new_signals(&mut signals).await;
-    Supervisor::new(args, command, signals, group).run(holder, &mut children).await;
+    Supervisor::new(args, command, held_until, signals, group).run(instructions, holder, &mut children).await;
     Ok(())
 }
 
 /// Starts the command in the process group of this process, so that a terminal treats it as without the
 /// supervisor. Without a terminal, the command leads its own group, so that signals to its group reach no
 /// other process.
-fn start(command_line: &[OsString]) -> std::io::Result<Pid> {
+fn start(command_line: &[OsString], environment: Vec<(String, String)>) -> std::io::Result<Pid> {
     let mut command = Command::new(own_executable());
-    command.args(["tied", "--parent", &std::process::id().to_string(), "--"]).args(command_line);
+    command
+        .args(["tied", "--parent", &std::process::id().to_string(), "--"])
+        .args(command_line)
+        .envs(environment);
     if !has_terminal() {
         command.process_group(0);
     }
@@ -104,7 +123,13 @@ struct Supervisor<'a> {
 }
 
 impl<'a> Supervisor<'a> {
-    fn new(args: &'a SuperviseArgs, command: Pid, signals: Signals, group: GroupListener) -> Self {
+    fn new(
+        args: &'a SuperviseArgs,
+        command: Pid,
+        held_until: Option<Instant>,
+        signals: Signals,
+        group: GroupListener,
+    ) -> Self {
         Self {
             args,
             command,
@@ -113,7 +138,7 @@ impl<'a> Supervisor<'a> {
             own: ReceivedSignals::default(),
             of_group: ReceivedSignals::default(),
             forwarded: ReceivedSignals::default(),
-            held_until: args.held_until.map(instant_of),
+            held_until,
             stopping: None,
             asked: HashSet::new(),
             has_ended: false,
@@ -125,9 +150,13 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    async fn run(&mut self, holder: UnixStream, children: &mut tokio::signal::unix::Signal) {
-        let (instructions, mut reports) = holder.into_split();
-        let (mut instructions, mut is_held) = (BufReader::new(instructions).lines(), true);
+    async fn run(
+        &mut self,
+        mut instructions: Lines<BufReader<OwnedReadHalf>>,
+        mut reports: OwnedWriteHalf,
+        children: &mut tokio::signal::unix::Signal,
+    ) {
+        let mut is_held = true;
         while !self.is_done() {
             for report in std::mem::take(&mut self.reports) {
                 // If the holder is gone, it needs no message.
