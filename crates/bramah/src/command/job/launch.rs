@@ -30,6 +30,10 @@ impl Launch {
         Ok(Self { supervisor: supervisor.spawn()?, listener, may_have_others })
     }
 
+    pub(super) fn supervisor(&self) -> Pid {
+        Pid::from_child(&self.supervisor)
+    }
+
     /// `None`: the supervisor was killed while it waited.
     pub(super) fn if_alive(mut self) -> Option<Self> {
         matches!(self.supervisor.try_wait(), Ok(None)).then_some(self)
@@ -37,15 +41,11 @@ impl Launch {
 
     /// The descendants of this process that do not belong to the command.
     pub(super) fn others(&self) -> Vec<Pid> {
-        if self.may_have_others {
-            descendants_beside(&[Pid::from_child(&self.supervisor)])
-        } else {
-            Vec::new()
-        }
+        if self.may_have_others { descendants_beside(&[self.supervisor()]) } else { Vec::new() }
     }
 
     pub(super) async fn start(self, start: &Start, children: &mut unix::Signal) -> io::Result<UnixStream> {
-        let supervisor = Pid::from_child(&self.supervisor);
+        let supervisor = self.supervisor();
         let mut line = tokio::select! {
             // This comes first: the supervisor may have connected and ended since.
             biased;
@@ -59,7 +59,7 @@ impl Launch {
 
     /// Waits until the supervisor has ended, because process 1 of a container may not collect orphans.
     pub(crate) async fn cancel(self) {
-        let supervisor = Pid::from_child(&self.supervisor);
+        let supervisor = self.supervisor();
         drop(self.listener);
         if let Ok(mut children) = signal(SignalKind::child())
             && timeout(END_LIMIT, end_of(supervisor, &mut children)).await.is_err()

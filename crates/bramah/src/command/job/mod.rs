@@ -35,7 +35,7 @@ use tokio::time::sleep;
 
 use self::connection::SupervisorListener;
 use self::messages::{Instruction, Report, Start};
-use self::processes::{Child, descendants_beside, ended_child, send_signal};
+use self::processes::{Child, descendants_beside, ended_child, kill_child, send_signal};
 use crate::output::{Exit, Failure};
 
 pub(crate) use self::launch::Launch;
@@ -109,7 +109,7 @@ impl Job<'_> {
             set_child_subreaper(Some(getpid())).map_err(|error| broken(error.into()))?;
         }
         let launch = launch.and_then(Launch::if_alive).map_or_else(|| self.launch(), Ok).map_err(broken)?;
-        let others = launch.others();
+        let (supervisor, others) = (launch.supervisor(), launch.others());
         let session = self.session.and_then(|(client, _)| client.session()).map(|session| session.session);
         let environment = self.environment.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
         let start = Start {
@@ -168,6 +168,8 @@ impl Job<'_> {
         }
         // The supervisor may have been killed before all processes had ended.
         if !self.is_reaction {
+            // It is exiting. Once it is gone, there is usually no child left, and so nothing to look for.
+            kill_child(supervisor, &mut children).await;
             kill_all_but(&others).await;
         }
         match (why, status) {

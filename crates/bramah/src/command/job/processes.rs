@@ -44,6 +44,13 @@ pub(super) async fn end_of(child: Pid, children: &mut tokio::signal::unix::Signa
     }
 }
 
+/// Kills a child and collects it, unless that has been done.
+pub(super) async fn kill_child(child: Pid, children: &mut tokio::signal::unix::Signal) {
+    if has_child(WaitId::Pid(child)) && send_signal(child, Signal::KILL) {
+        end_of(child, children).await;
+    }
+}
+
 /// Sends a signal. Processes that have ended are ignored. Returns `false` if the process belongs to another
 /// user.
 pub(super) fn send_signal(process: Pid, signal: Signal) -> bool {

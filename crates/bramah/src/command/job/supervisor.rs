@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::messages::{Instruction, Report, Start};
 use super::own_executable;
 use super::processes::{
-    Child, Process, descendants, descendants_in_group_of, end_of, ended_child, send_signal,
+    Child, Process, descendants, descendants_in_group_of, ended_child, kill_child, send_signal,
 };
 use super::received_signals::{GroupListener, ReceivedSignals, new_signals};
 use super::signals::{ENDING, Signals, bit};
@@ -50,8 +50,7 @@ pub(crate) async fn run(args: &SuperviseArgs) -> Result<(), Failure> {
     let mut instructions = BufReader::new(instructions).lines();
     let mut group = GroupListener::start().await.map_err(broken)?;
     let Ok(Some(line)) = instructions.next_line().await else {
-        send_signal(group.process, Signal::KILL);
-        end_of(group.process, &mut children).await;
+        kill_child(group.process, &mut children).await;
         return Ok(());
     };
     let Start { environment, held_until } =
