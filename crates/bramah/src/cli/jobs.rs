@@ -36,6 +36,9 @@ pub struct TiedArgs {
     /// The process that starts this one
     #[arg(long)]
     pub parent: u32,
+    /// The socket on which that process says when the command may start
+    #[arg(long)]
+    pub line: Option<String>,
     /// The command and its arguments, after --
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub command_line: Vec<OsString>,

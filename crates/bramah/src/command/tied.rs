@@ -1,10 +1,13 @@
 //! `bramah tied`: becomes a command that the kernel kills when the process that started it dies.
 
+use std::io::{BufRead, BufReader};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use crate::cli::TiedArgs;
-use crate::output::Failure;
+use crate::output::{Exit, Failure};
 
 /// Runs the command, and returns only if that fails.
 pub fn run(args: &TiedArgs) -> Result<(), Failure> {
@@ -14,8 +17,17 @@ pub fn run(args: &TiedArgs) -> Result<(), Failure> {
     let [program, arguments @ ..] = args.command_line.as_slice() else {
         return Err(Failure::usage("the command is missing; give one after --"));
     };
-    let error = Command::new(program).args(arguments).exec();
+    let Some(environment) = args.line.as_deref().map_or(Some(Vec::new()), await_start) else {
+        return Err(Failure { exit: Exit::OfCommand(1), ..Failure::refused("") });
+    };
+    let error = Command::new(program).args(arguments).envs(environment).exec();
     Err(Failure::usage(format!("cannot run {}: {error}", program.display())))
+}
+
+/// Blocks until the command may run, and returns its further variables. `None`: it will not run, and the parent says why.
+fn await_start(line: &str) -> Option<Vec<(String, String)>> {
+    let line = UnixStream::connect_addr(&SocketAddr::from_abstract_name(line).ok()?).ok()?;
+    serde_json::from_str(&BufReader::new(line).lines().next()?.ok()?).ok()
 }
 
 /// From now on, the kernel kills this process when its parent dies.

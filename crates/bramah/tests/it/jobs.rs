@@ -418,7 +418,7 @@ fn a_waiter_starts_its_supervisor_early_and_needs_it_only_with_the_lock() {
     assert_eq!(holder.says(), "up");
     let waiter = || {
         let waiter = Running::start(&cell, &["lock", "/l", "--", "sh", "-c", "echo $BRAMAH_LOCK"]);
-        soon(PATIENCE, "its helpers wait", || descendants(waiter.0.id()).len() == 2);
+        soon(PATIENCE, "its helpers wait", || descendants(waiter.0.id()).len() == 3);
         (descendants(waiter.0.id()), waiter)
     };
     let (helpers, mut gives_up) = waiter();
@@ -428,6 +428,14 @@ fn a_waiter_starts_its_supervisor_early_and_needs_it_only_with_the_lock() {
     let (helpers, mut next) = waiter();
     tell(&helpers[0], Signal::KILL);
     soon(PATIENCE, "they end", || !helpers.iter().any(|one| runs(one)));
+    let (helpers, mut last) = waiter();
+    let tied = || helpers.iter().find(|one| command_line(one).contains("exe tied "));
+    soon(PATIENCE, "it has its name", || tied().is_some());
+    let tied = tied().expect("it waits");
+    tell(tied, Signal::KILL);
+    soon(PATIENCE, "it ends", || !runs(tied));
     holder.signal(Signal::TERM);
-    assert_eq!((&*next.says(), wait(&mut next.0, PATIENCE).code()), ("/l", Some(0)));
+    for waiter in [&mut next, &mut last] {
+        assert_eq!((&*waiter.says(), wait(&mut waiter.0, PATIENCE).code()), ("/l", Some(0)));
+    }
 }

@@ -1,4 +1,4 @@
-//! The connection between a process and the supervisor of its command: a socket with an abstract name,
+//! The connection between a process and a helper of its command: a socket with an abstract name,
 //! because the command uses the standard streams.
 
 use std::os::linux::net::SocketAddrExt;
@@ -9,16 +9,16 @@ use rustix::process::Pid;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-/// How long a supervisor may take to start.
+/// How long a helper may take to start.
 const START: Duration = Duration::from_secs(60);
 
-/// Waits for a supervisor to connect.
-pub(super) struct SupervisorListener {
+/// Waits for a helper to connect.
+pub(super) struct HelperListener {
     pub(super) name: String,
     listener: UnixListener,
 }
 
-impl SupervisorListener {
+impl HelperListener {
     pub(super) fn begin() -> std::io::Result<Self> {
         let name = format!("bramah-{}-{:032x}", std::process::id(), rand::random::<u128>());
         let listener = Listener::bind_addr(&SocketAddr::from_abstract_name(&name)?)?;
@@ -26,13 +26,13 @@ impl SupervisorListener {
         Ok(Self { name, listener: UnixListener::from_std(listener)? })
     }
 
-    /// Accepts the connection of this supervisor. Any process can connect, but the kernel reports which one
+    /// Accepts the connection of this helper. Any process can connect, but the kernel reports which one
     /// it is.
-    pub(super) async fn answer(self, supervisor: Pid) -> std::io::Result<UnixStream> {
+    pub(super) async fn answer(self, helper: Pid) -> std::io::Result<UnixStream> {
         let called = async {
             loop {
                 let (line, _) = self.listener.accept().await?;
-                if line.peer_cred()?.pid() == Some(supervisor.as_raw_pid()) {
+                if line.peer_cred()?.pid() == Some(helper.as_raw_pid()) {
                     return Ok::<_, std::io::Error>(line);
                 }
             }

@@ -9,7 +9,7 @@
 //! Four processes take part. The first one holds the lock. The [`supervisor`] ends the command when the first
 //! process asks for it, dies, or is paused for too long. If the supervisor is killed, the kernel kills the
 //! command, and the first process kills the rest. The last process reports who else received a signal
-//! ([`received_signals`]).
+//! ([`received_signals`]). All of them can be [launched](Launch) while the first one still waits for its lock.
 
 mod connection;
 mod processes;
@@ -33,7 +33,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-use self::connection::SupervisorListener;
+use self::connection::HelperListener;
 use self::messages::{Instruction, Report, Start};
 use self::processes::{Child, descendants_beside, ended_child, kill_child, send_signal};
 use crate::output::{Exit, Failure};
@@ -109,7 +109,7 @@ impl Job<'_> {
             set_child_subreaper(Some(getpid())).map_err(|error| broken(error.into()))?;
         }
         let launch = launch.and_then(Launch::if_alive).map_or_else(|| self.launch(), Ok).map_err(broken)?;
-        let (supervisor, others) = (launch.supervisor(), launch.others());
+        let (supervisor, others) = (launch.helper(), launch.others());
         let session = self.session.and_then(|(client, _)| client.session()).map(|session| session.session);
         let environment = self.environment.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
         let start = Start {
@@ -186,7 +186,7 @@ impl Job<'_> {
 
     /// Starts the supervisor, but not the command. The environment and the session may still change.
     pub(crate) fn launch(&self) -> std::io::Result<Launch> {
-        let listener = SupervisorListener::begin()?;
+        let listener = HelperListener::begin()?;
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).to_string();
         let lock_delay = self.session.map_or(Duration::ZERO, |(_, lock_delay)| lock_delay);
         let mut supervisor = Command::new(own_executable());

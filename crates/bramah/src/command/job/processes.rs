@@ -46,7 +46,7 @@ pub(super) async fn end_of(child: Pid, children: &mut tokio::signal::unix::Signa
 
 /// Kills a child and collects it, unless that has been done.
 pub(super) async fn kill_child(child: Pid, children: &mut tokio::signal::unix::Signal) {
-    if has_child(WaitId::Pid(child)) && send_signal(child, Signal::KILL) {
+    if is_child(child) && send_signal(child, Signal::KILL) {
         end_of(child, children).await;
     }
 }
@@ -136,7 +136,11 @@ fn children_by_parent() -> Option<HashMap<i32, Vec<Pid>>> {
 
 /// The children of this process, found without /proc. This takes seconds.
 fn own_children() -> Vec<Pid> {
-    (1..=MOST_PROCESSES).filter_map(Pid::from_raw).filter(|pid| has_child(WaitId::Pid(*pid))).collect()
+    (1..=MOST_PROCESSES).filter_map(Pid::from_raw).filter(|pid| is_child(*pid)).collect()
+}
+
+pub(super) fn is_child(process: Pid) -> bool {
+    has_child(WaitId::Pid(process))
 }
 
 pub(super) fn has_children() -> bool {

@@ -19,10 +19,12 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::connection::{HelperListener, connect};
+use super::launch::Launch;
 use super::messages::{Instruction, Report, Start};
 use super::own_executable;
 use super::processes::{
-    Child, Process, descendants, descendants_in_group_of, ended_child, kill_child, send_signal,
+    Child, Process, descendants, descendants_in_group_of, ended_child, is_child, kill_child, send_signal,
 };
 use super::received_signals::{GroupListener, ReceivedSignals, new_signals};
 use super::signals::{ENDING, Signals, bit};
@@ -42,14 +44,16 @@ pub(crate) async fn run(args: &SuperviseArgs) -> Result<(), Failure> {
     let mut signals = Signals::install()?;
     let mut children = signal(SignalKind::child()).map_err(broken)?;
     set_child_subreaper(Some(getpid())).map_err(|error| broken(error.into()))?;
-    let (instructions, mut holder) = match super::connection::connect(&args.line) {
+    let (instructions, mut holder) = match connect(&args.line) {
         // The holder has not got its lock, and says so itself.
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => return Ok(()),
         line => line.map_err(broken)?.into_split(),
     };
     let mut instructions = BufReader::new(instructions).lines();
+    let early = launch(&args.command_line).map_err(broken)?;
     let mut group = GroupListener::start().await.map_err(broken)?;
     let Ok(Some(line)) = instructions.next_line().await else {
+        kill_child(early.helper(), &mut children).await;
         kill_child(group.process, &mut children).await;
         return Ok(());
     };
@@ -65,28 +69,30 @@ pub(crate) async fn run(args: &SuperviseArgs) -> Result<(), Failure> {
         let _ = holder.write_all(format!("{}\n", Report::Overdue).as_bytes()).await;
         return Ok(());
     }
-    let command = start(&args.command_line, environment).map_err(broken)?;
+    let launch = early.if_alive().map_or_else(|| launch(&args.command_line), Ok).map_err(broken)?;
+    let command = launch.helper();
     // After this, signals to the old group do not reach this process, not even SIGSTOP and SIGKILL.
     setpgid(None, None).map_err(|error| broken(error.into()))?;
+    launch.start(&environment, &mut children).await.map_err(broken)?;
     // A signal to the old group must not look like one to all processes.
     new_signals(&mut signals).await;
     Supervisor::new(args, command, held_until, signals, group).run(instructions, holder, &mut children).await;
     Ok(())
 }
 
-/// Starts the command in the process group of this process, so that a terminal treats it as without the
+/// Launches the command in the process group of this process, so that a terminal treats it as without the
 /// supervisor. Without a terminal, the command leads its own group, so that signals to its group reach no
 /// other process.
-fn start(command_line: &[OsString], environment: Vec<(String, String)>) -> std::io::Result<Pid> {
+fn launch(command_line: &[OsString]) -> std::io::Result<Launch> {
+    let listener = HelperListener::begin()?;
     let mut command = Command::new(own_executable());
     command
-        .args(["tied", "--parent", &std::process::id().to_string(), "--"])
-        .args(command_line)
-        .envs(environment);
+        .args(["tied", "--parent", &std::process::id().to_string(), "--line", &listener.name, "--"])
+        .args(command_line);
     if !has_terminal() {
         command.process_group(0);
     }
-    Ok(Pid::from_child(&command.spawn()?))
+    Launch::spawn(listener, command)
 }
 
 fn has_terminal() -> bool {
@@ -133,6 +139,7 @@ impl<'a> Supervisor<'a> {
             args,
             command,
             signals,
+            is_alone: !is_child(group.process),
             group,
             own: ReceivedSignals::default(),
             of_group: ReceivedSignals::default(),
@@ -141,7 +148,6 @@ impl<'a> Supervisor<'a> {
             stopping: None,
             asked: HashSet::new(),
             has_ended: false,
-            is_alone: false,
             killed: None,
             again: KILL_AGAIN[0],
             warned: false,
