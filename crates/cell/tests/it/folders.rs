@@ -112,11 +112,11 @@ async fn a_voter_that_is_damaged_again_during_its_repair_is_missed_and_gets_its_
         trio.start_replica(3).await.unwrap();
     };
     // The snapshot does not fit, so the first repair does not end.
-    disks[2].gate.change(|state| state.full_for_snapshots = true);
+    disks[2].gate.change(|state| state.full_for_received = true);
     damage(&mut trio).await;
     until("its vote is missed", || outlook(trio.cell(1)).missing_votes == [3]).await;
     damage(&mut trio).await;
-    disks[2].gate.change(|state| state.full_for_snapshots = false);
+    disks[2].gate.change(|state| state.full_for_received = false);
     until("it votes", || trio.cell(1).members().iter().filter(|(.., votes)| *votes).count() == 3).await;
 }
 

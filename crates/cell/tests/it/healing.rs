@@ -366,7 +366,7 @@ async fn a_spare_replaces_a_voter_that_dies_while_it_replaces_its_data() {
     trio.kill(3).await;
     fs::remove_dir_all(trio.data(3)).unwrap();
     // The snapshot does not fit, so it never gets its vote back.
-    disks[2].gate.change(|state| state.full_for_snapshots = true);
+    disks[2].gate.change(|state| state.full_for_received = true);
     trio.start_replica_with(3, |config| (config.bootstrap, config.replace) = (false, true)).await.unwrap();
     until("it has given up its vote", || members().contains(&(3, false))).await;
     trio.kill(3).await;

@@ -38,6 +38,7 @@ pub(crate) struct GateState {
     /// They wait, or find no space, before their first byte.
     pub(crate) new_snapshots_shut: bool,
     pub(crate) full_for_snapshots: bool,
+    pub(crate) full_for_received: bool,
     pub(crate) snapshots_begun: u64,
     /// The ranges that were released from the page cache.
     pub(crate) evicted: Vec<(u64, u64)>,
@@ -141,6 +142,11 @@ impl Disk for GatedDisk {
         let is_partial = path.extension().is_some_and(|extension| extension == "partial");
         if is_partial && path.parent().is_some_and(|folder| folder.ends_with("snapshots")) {
             self.gate.begin_snapshot()?;
+        }
+        let is_received =
+            path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("receiving-"));
+        if is_received && self.gate.state.lock().unwrap_or_else(PoisonError::into_inner).full_for_received {
+            return Err(io::ErrorKind::StorageFull.into());
         }
         let file = RealDisk.open(path, access)?;
         Ok(Arc::new(GatedFile { path: path.to_owned(), file, gate: Arc::clone(&self.gate) }))
