@@ -78,8 +78,20 @@ async fn call_inside<Q: Message, R: Message + Default>(
     method: Typed<Q, R>,
     request: Q,
 ) -> Result<R, Status> {
+    inside(etcd).call(method, &request).await
+}
+
+fn inside(etcd: &ProcessCell) -> Upstream {
     let login = Some(("bramah-fence".to_owned(), "secret".to_owned()));
-    Upstream::new(Arc::new(Tcp), vec![etcd.layout.addresses()], vec![login]).call(method, &request).await
+    Upstream::new(Arc::new(Tcp), vec![etcd.layout.addresses()], vec![login])
+}
+
+/// During a second sign-in, the cell could grant the missing lease itself.
+#[tokio::main(flavor = "current_thread")]
+async fn regrant_inside(etcd: &ProcessCell, id: i64, ttl: i64) -> Result<(), Status> {
+    let etcd = inside(etcd);
+    let _ = etcd.call(methods::LEASE_REVOKE, &pb::LeaseId { id }).await;
+    etcd.call(methods::LEASE_GRANT, &pb::LeaseGrantRequest { id, ttl }).await.map(drop)
 }
 
 fn keep_alive(cell: &ProcessCell, id: i64) -> Result<i64, Status> {
@@ -245,13 +257,7 @@ fn a_switch_back_is_given_up_before_it_costs_a_lease() {
     let (etcd, cell) = following();
     cell.json(&["etcd", "switch", "--force"]);
     // The cell cannot hand over a lease that is shorter in etcd, or renew one that differs there.
-    let differ = |id, ttl| {
-        let regrant = || {
-            let _ = call_inside(&etcd, methods::LEASE_REVOKE, pb::LeaseId { id });
-            call_inside(&etcd, methods::LEASE_GRANT, pb::LeaseGrantRequest { id, ttl })
-        };
-        look_until(regrant, Result::is_ok).unwrap();
-    };
+    let differ = |id, ttl| look_until(|| regrant_inside(&etcd, id, ttl), Result::is_ok).unwrap();
     grant(&cell, 7, 600);
     differ(7, 300);
     grant(&cell, 8, 5);

@@ -84,8 +84,12 @@ async fn a_leader_whose_disk_is_full_hands_over_and_loses_nothing() {
     let successor = cell.leader_of(&cell.others(leader)).await;
     load.progresses(200).await;
     check_reads(&cell, &reader).await;
-    let status = cell.answer(leader).await;
-    assert!(status.trouble.contains("the disk is full"), "{}", status.trouble);
+    eventually("its status says so", async || {
+        // A replica may have found room in its own files.
+        cell.disks[leader - 1].fill();
+        cell.answer(leader).await.trouble.contains("the disk is full")
+    })
+    .await;
 
     cell.kill(leader);
     load.progresses(200).await;
