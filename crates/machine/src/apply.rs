@@ -4,12 +4,12 @@ use crate::acl::Principal;
 use crate::caller::Caller;
 use crate::command::OpenOption;
 use crate::disguise::released;
-use crate::failure::Failure;
 use crate::keys::KEYS_SHARE_BYTES;
 use crate::keys::Keys;
 use crate::keyspace::{COMPARES_PER_ENTRY, Call, Effects, GROUP};
 use crate::op::Op;
 use crate::permissions::check_sender;
+use crate::rejection::Rejection;
 use crate::reply::{Opened, Reply};
 use crate::response::Response;
 use crate::session::KEPT_SHARE_BYTES;
@@ -350,7 +350,7 @@ impl State {
     }
 
     /// The first refusal is kept, so the order of these checks is a rule of the replicated state.
-    fn check(&self, op: &Op, conditions: Option<&Conditions>, caller: &Caller) -> Result<(), Failure> {
+    fn check(&self, op: &Op, conditions: Option<&Conditions>, caller: &Caller) -> Result<(), Rejection> {
         if let Some(conditions) = conditions {
             self.check_conditions(conditions, op, caller)?;
         }
@@ -529,5 +529,5 @@ impl State {
 }
 
 fn is_overload(outcome: &Response) -> bool {
-    matches!(outcome, Err(Failure::Plain(refusal)) if refusal.is_overload())
+    matches!(outcome, Err(Rejection::Plain(refusal)) if refusal.is_overload())
 }

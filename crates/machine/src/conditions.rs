@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::caller::Caller;
 use crate::command::OpenOption;
 use crate::disguise::{decode_step, encode_step, step_key};
-use crate::failure::Failure;
 use crate::keys::KeptAnswer;
 use crate::op::Op;
 use crate::ownership::check_mounted;
+use crate::rejection::Rejection;
 use crate::{Command, MAX_KEYS_BYTES, Path, Principal, Refusal, SessionId, State};
 
 /// How long the last step on a subject is remembered: longer than any request lasts.
@@ -99,9 +99,9 @@ impl State {
         Ok(())
     }
 
-    pub(crate) fn check_token(&self, conditions: &Conditions) -> Result<(), Failure> {
+    pub(crate) fn check_token(&self, conditions: &Conditions) -> Result<(), Rejection> {
         match conditions.token {
-            Some(token) if self.is_revoked(&token) => Err(Failure::TokenRevoked),
+            Some(token) if self.is_revoked(&token) => Err(Rejection::TokenRevoked),
             _ => Ok(()),
         }
     }
@@ -112,7 +112,7 @@ impl State {
         conditions: &Conditions,
         op: &Op,
         caller: &Caller,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Rejection> {
         match op {
             Op::Plain(_) | Op::WriteMap(_) => {
                 self.check_token(conditions)?;

@@ -8,11 +8,11 @@ use bytes::Bytes;
 
 use crate::capacity::SetCapacity;
 use crate::embargo::Cause;
-use crate::failure::Failure;
 use crate::keyspace::link::{Link, Phase};
 use crate::map_change::WriteMap;
 use crate::mirror::{MirrorCommand, OVERTAKEN};
 use crate::op::Op;
+use crate::rejection::Rejection;
 use crate::reply::{MirrorEnd, Opened, Renewal, Reply};
 use crate::response::Response;
 use crate::{
@@ -177,7 +177,7 @@ pub fn revealed(response: Response) -> Response {
         Ok(Reply::Plain(answer)) => {
             Ok(opened_and_acquired(&answer).map_or(Reply::Plain(answer), Reply::Opened))
         }
-        Err(Failure::Plain(refusal)) => Err(Failure::of_released(refusal)),
+        Err(Rejection::Plain(refusal)) => Err(Rejection::of_released(refusal)),
         newer => newer,
     }
 }
@@ -257,34 +257,51 @@ pub(crate) fn decode_step(kept: &Response) -> Option<u64> {
     Some(*number)
 }
 
-// Failures travel as the text of an invalid argument.
+// Rejections travel as the text of an invalid argument.
+
+/// What a [`Refusal`] can stand for. New reasons go into [`Rejection`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "released")]
+pub enum Failure {
+    /// See [`Rejection::WrongCell`].
+    WrongCell {
+        /// Who owns the path, and what to do.
+        why: String,
+    },
+    /// See [`Rejection::TokenRevoked`].
+    TokenRevoked,
+    /// See [`Rejection::MirrorOvertaken`].
+    MirrorOvertaken,
+    /// A refusal that means what its variant says.
+    Plain(Refusal),
+}
 
 /// The beginning of the [`Refusal::InvalidArgument`] for a path that a cell does not own.
 pub const WRONG_CELL: &str = "wrong cell: ";
 /// The text of the [`Refusal::InvalidArgument`] for a request whose token was revoked.
 pub const TOKEN_REVOKED: &str = "the token was revoked; ask for a new one";
 
-impl From<Failure> for Refusal {
-    fn from(failure: Failure) -> Refusal {
+impl From<Rejection> for Refusal {
+    fn from(failure: Rejection) -> Refusal {
         match failure {
-            Failure::WrongCell { why } => Refusal::invalid(format!("{WRONG_CELL}{why}")),
-            Failure::TokenRevoked => Refusal::invalid(TOKEN_REVOKED),
-            Failure::MirrorOvertaken => Refusal::invalid(OVERTAKEN),
-            Failure::Withheld { path, waiters, notice } => match &notice.embargo.cause {
+            Rejection::WrongCell { why } => Refusal::invalid(format!("{WRONG_CELL}{why}")),
+            Rejection::TokenRevoked => Refusal::invalid(TOKEN_REVOKED),
+            Rejection::MirrorOvertaken => Refusal::invalid(OVERTAKEN),
+            Rejection::Withheld { path, waiters, notice } => match &notice.embargo.cause {
                 Cause::FailOver(cell) => Refusal::invalid(format!(
                     "the cell {cell} has taken over {}, and grants its locks; use that cell, or run `bramah cell resume` here",
                     notice.embargo.scope
                 )),
                 _ => Refusal::LockHeld { path, holders: 0, waiters },
             },
-            Failure::Plain(refusal) => refusal,
+            Rejection::Plain(refusal) => refusal,
         }
     }
 }
 
-impl Failure {
-    /// A transaction gets these failures as a whole, before its first operation, so none is inside a `TxnRefused`.
-    pub fn of_released(refusal: Refusal) -> Failure {
+/// A transaction gets these failures as a whole, before its first operation, so none is inside a `TxnRefused`.
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Failure {
         let Refusal::InvalidArgument { why } = &refusal else { return Failure::Plain(refusal) };
         match (why.as_str(), why.strip_prefix(WRONG_CELL)) {
             (_, Some(why)) => Failure::WrongCell { why: why.to_owned() },
@@ -292,6 +309,36 @@ impl Failure {
             (OVERTAKEN, _) => Failure::MirrorOvertaken,
             _ => Failure::Plain(refusal),
         }
+    }
+}
+
+impl From<&Refusal> for Failure {
+    fn from(refusal: &Refusal) -> Failure {
+        refusal.clone().into()
+    }
+}
+
+impl From<Failure> for Refusal {
+    fn from(failure: Failure) -> Refusal {
+        Rejection::from(failure).into()
+    }
+}
+
+impl From<Failure> for Rejection {
+    fn from(failure: Failure) -> Rejection {
+        match failure {
+            Failure::WrongCell { why } => Rejection::WrongCell { why },
+            Failure::TokenRevoked => Rejection::TokenRevoked,
+            Failure::MirrorOvertaken => Rejection::MirrorOvertaken,
+            Failure::Plain(refusal) => Rejection::Plain(refusal),
+        }
+    }
+}
+
+impl Rejection {
+    /// The meaning of a refusal that may be a disguise.
+    pub fn of_released(refusal: Refusal) -> Rejection {
+        Failure::from(refusal).into()
     }
 }
 

@@ -15,12 +15,12 @@ pub use crate::command::{
 };
 pub use crate::commitments::Commitments;
 pub use crate::conditions::{Conditions, SessionStep};
-pub use crate::disguise::{TOKEN_REVOKED, WRONG_CELL, released, revealed, writes_map};
+pub use crate::disguise::{Failure, TOKEN_REVOKED, WRONG_CELL, released, revealed, writes_map};
 pub use crate::embargo::{Cause, Embargo, HISTORY_DELAY_MS, Notice, RESTART_WAIT_MS};
-pub use crate::failure::Failure;
 pub use crate::mirror::contested_locks::{Follower, followers, may_know};
 pub use crate::mirror::holders::forgetting;
 pub use crate::ownership::{FENCED, check_mounted, check_owned};
+pub use crate::rejection::Rejection;
 pub use crate::relocation::Movable;
 pub use crate::remedies::are_remedies;
 pub use crate::reply::{MirrorEnd, Opened, Renewal, Reply};

@@ -1,7 +1,7 @@
 //! What the state keeps of an outcome, so that a retry gets it again (guarantee S-6), and how much memory
 //! that takes.
 
-use crate::failure::Failure;
+use crate::rejection::Rejection;
 use crate::reply::Reply;
 use crate::response::Response;
 use crate::{Answer, Invalid, Path, Refusal};
@@ -19,7 +19,7 @@ pub(crate) fn bytes_of(outcome: &Response) -> u64 {
         }
         Ok(Reply::Withheld { notice, .. }) => postcard::to_stdvec(notice),
         Ok(_) => return ANSWER_BYTES,
-        Err(Failure::Plain(refusal)) => postcard::to_stdvec(refusal),
+        Err(Rejection::Plain(refusal)) => postcard::to_stdvec(refusal),
         Err(failure) => postcard::to_stdvec(failure),
     };
     ANSWER_BYTES + encoded.map_or(0, |encoded| encoded.len() as u64)
@@ -30,9 +30,9 @@ pub(crate) fn bytes_of(outcome: &Response) -> u64 {
 pub(crate) fn abridged(outcome: &Response) -> Response {
     outcome.clone().map_err(|mut failure| {
         let names = match &mut failure {
-            Failure::Plain(refusal) => refusal.names(),
-            Failure::Withheld { path, .. } => vec![path],
-            Failure::WrongCell { .. } | Failure::TokenRevoked | Failure::MirrorOvertaken => Vec::new(),
+            Rejection::Plain(refusal) => refusal.names(),
+            Rejection::Withheld { path, .. } => vec![path],
+            Rejection::WrongCell { .. } | Rejection::TokenRevoked | Rejection::MirrorOvertaken => Vec::new(),
         };
         names.into_iter().for_each(|path| *path = path.abridged());
         failure

@@ -32,7 +32,7 @@ mod mirror_table;
 mod cell_map;
 mod embargo;
 mod reply;
-mod failure;
+mod rejection;
 mod response;
 mod acl_names;
 mod kept;

@@ -3,9 +3,9 @@
 //! Commands are checked when they are applied, so neither a client with an old map nor a lagging replica gets past.
 
 use crate::cell_map::{Extent, Mount, MountState, is_always_own};
-use crate::failure::Failure;
 use crate::op::Op;
 use crate::planted::{self, Bug};
+use crate::rejection::Rejection;
 use crate::version::LAPSE_VERSION;
 use crate::{Command, Guard, Kind, OnHandle, Path, Refusal, SessionId, State, Txn, TxnOperation, Verb};
 
@@ -28,7 +28,7 @@ enum Use {
 
 /// Refuses a path that another cell's mount has led here, unless this cell knows of a mount there. A cell that has
 /// lost its record would take the path for one of its own.
-pub fn check_mounted(state: &State, path: &Path) -> Result<(), Failure> {
+pub fn check_mounted(state: &State, path: &Path) -> Result<(), Rejection> {
     match state.cell_map.mount_at(path) {
         Some(_) => Ok(()),
         None => Err(wrong_cell(format!(
@@ -39,7 +39,7 @@ pub fn check_mounted(state: &State, path: &Path) -> Result<(), Failure> {
 }
 
 /// Refuses a read or a watch unless this cell has all that it covers.
-pub fn check_owned(state: &State, path: &Path, extent: Extent) -> Result<(), Failure> {
+pub fn check_owned(state: &State, path: &Path, extent: Extent) -> Result<(), Rejection> {
     let map = &state.cell_map;
     if matches!(extent, Extent::Part(Some(digest)) if digest != map.digest(path)) {
         return Err(wrong_cell(format!("the mounts at {} have changed", path.abridged())));
@@ -97,7 +97,7 @@ impl State {
     }
 
     /// Refuses a command that uses a path which is not this cell's. All paths of a transaction count.
-    pub(crate) fn check_ownership(&self, op: &Op, session: Option<SessionId>) -> Result<(), Failure> {
+    pub(crate) fn check_ownership(&self, op: &Op, session: Option<SessionId>) -> Result<(), Rejection> {
         match op {
             Op::Plain(_) if self.owns_everything() => Ok(()),
             Op::Plain(command) => self.check_paths(command, session),
@@ -117,7 +117,7 @@ impl State {
         }
     }
 
-    fn check_paths(&self, command: &Command, session: Option<SessionId>) -> Result<(), Failure> {
+    fn check_paths(&self, command: &Command, session: Option<SessionId>) -> Result<(), Rejection> {
         let through = |id, usage| match session.and_then(|session| self.usable_handle(session, id).ok()) {
             Some((handle, _)) => self.check_use(&handle.path, usage),
             None => Ok(()),
@@ -160,7 +160,7 @@ impl State {
         }
     }
 
-    fn check_txn_ownership(&self, txn: &Txn) -> Result<(), Failure> {
+    fn check_txn_ownership(&self, txn: &Txn) -> Result<(), Rejection> {
         let map = &self.cell_map;
         let owner = |path| map.mount_at(path).map_or(Some(&*map.name), |mount| mount.owner(path));
         let mut owners = uses(txn).filter_map(|(path, _)| Some((path, owner(path)?)));
@@ -183,7 +183,7 @@ impl State {
             && !self.cell_map.live_mounts().any(|mount| mount.contains(path))
     }
 
-    fn check_use(&self, path: &Path, usage: Use) -> Result<(), Failure> {
+    fn check_use(&self, path: &Path, usage: Use) -> Result<(), Rejection> {
         match usage {
             Use::Read => {}
             // A quota may limit a mirror as a whole.
@@ -246,11 +246,11 @@ fn uses(txn: &Txn) -> impl Iterator<Item = (&Path, Use)> {
     }))
 }
 
-fn wrong_cell(why: String) -> Failure {
-    Failure::WrongCell { why }
+fn wrong_cell(why: String) -> Rejection {
+    Rejection::WrongCell { why }
 }
 
-fn spread(Mount { path, cells, .. }: &Mount) -> Failure {
+fn spread(Mount { path, cells, .. }: &Mount) -> Rejection {
     let (path, cells) = (path.abridged(), cells.join(", "));
     wrong_cell(format!(
         "the children of {path} are stored in {cells}; use a client that follows mounts, or ask each cell for \

@@ -6,11 +6,11 @@
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::failure::Failure;
+use crate::rejection::Rejection;
 use crate::reply::Reply;
 
 /// The outcome of a command. Unlike the released [`Outcome`](crate::Outcome), it can say new things.
-pub type Response = Result<Reply, Failure>;
+pub type Response = Result<Reply, Rejection>;
 
 /// Encodes a response, or a reference to one.
 pub(crate) struct Stored<T>(pub(crate) T);
@@ -20,16 +20,16 @@ enum Form<A, R, P, F> {
     Answer(A),
     Refusal(R),
     Reply(P),
-    Failure(F),
+    Rejection(F),
 }
 
 impl Serialize for Stored<&Response> {
     fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
         let form = match self.0 {
             Ok(Reply::Plain(answer)) => Form::Answer(answer),
-            Err(Failure::Plain(refusal)) => Form::Refusal(refusal),
+            Err(Rejection::Plain(refusal)) => Form::Refusal(refusal),
             Ok(reply) => Form::Reply(reply),
-            Err(failure) => Form::Failure(failure),
+            Err(failure) => Form::Rejection(failure),
         };
         form.serialize(output)
     }
@@ -39,12 +39,12 @@ impl<'de> Deserialize<'de> for Stored<Response> {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
         Ok(Stored(match Form::deserialize(input)? {
             Form::Answer(answer) => Ok(Reply::Plain(answer)),
-            Form::Refusal(refusal) => Err(Failure::Plain(refusal)),
-            Form::Reply(Reply::Plain(_)) | Form::Failure(Failure::Plain(_)) => {
+            Form::Refusal(refusal) => Err(Rejection::Plain(refusal)),
+            Form::Reply(Reply::Plain(_)) | Form::Rejection(Rejection::Plain(_)) => {
                 return Err(D::Error::custom("a plain outcome has the number of a newer one"));
             }
             Form::Reply(reply) => Ok(reply),
-            Form::Failure(failure) => Err(failure),
+            Form::Rejection(failure) => Err(failure),
         }))
     }
 }

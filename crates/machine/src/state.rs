@@ -86,6 +86,8 @@ pub struct State {
     pub(crate) has_fence: bool,
     /// Derived from its file in the tree.
     pub(crate) etcd_link: Option<Arc<crate::keyspace::link::Link>>,
+    /// While the move returns from a restart: the standby had ended before that.
+    pub(crate) was_alone: bool,
     /// Derived from its file in the tree.
     pub(crate) forgotten_leases: Arc<version_6::ForgottenLeases>,
     /// Derived from their files in the tree.
@@ -136,6 +138,7 @@ impl State {
             cell_map: Arc::default(),
             has_fence: false,
             etcd_link: None,
+            was_alone: false,
             forgotten_leases: Arc::default(),
             embargoes: Embargoes::default(),
             moved: Arc::default(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bramah_fuzz::{fuzz, within_bytes};
-use bramah_machine::internal::{Failure, Reply, Response, decode_responses};
+use bramah_machine::internal::{Rejection, Reply, Response, decode_responses};
 use bramah_machine::{
     AclNames, Creation, HandleId, Identity, Mode, Moment, NodeKind, OpenNode, OpenSession, Path, Principal,
     Request, SessionId, State,
@@ -117,7 +117,7 @@ fn work(operation: Option<v1::Operation>, identity: Identity) {
             let mut events = Vec::new();
             let outcome = state.apply(request, Moment { time_ms: 1, term: 1 }, &mut events);
             told(&state, &events);
-            sent(outcome.map(Reply::Plain).map_err(Failure::Plain));
+            sent(outcome.map(Reply::Plain).map_err(Rejection::Plain));
         }
     }
 }

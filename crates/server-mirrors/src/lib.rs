@@ -93,7 +93,7 @@ impl Mirrors {
         let outcomes =
             outcomes.await.map_err(|_| lost())?.map_err(|error| translate::propose_failure(&error))?;
         outcomes.list.into_iter().next().ok_or_else(lost)?.map_err(|failure| match failure {
-            bramah_machine::internal::Failure::Plain(refusal) => messages::refused(&refusal),
+            bramah_machine::internal::Rejection::Plain(refusal) => messages::refused(&refusal),
             failure => translate::refused_for(failure),
         })
     }

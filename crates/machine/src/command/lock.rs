@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::Right;
 use crate::embargo::{Locked, Notice, longest};
-use crate::failure::Failure;
 use crate::handle::{Handle, Place};
 use crate::lock::{MAX_WAITERS, ReleaseCause};
+use crate::rejection::Rejection;
 use crate::reply::Reply;
 use crate::response::Response;
 use crate::{Answer, Event, HandleId, Outcome, Refusal, Sequencer, SessionId, State};
@@ -79,7 +79,7 @@ impl Acquire {
         events: &mut Vec<Event>,
     ) -> Response {
         if let Some(notice) = state.notice_for(handle).filter(|it| it.embargo.refuses()) {
-            return Err(Failure::Withheld { path: handle.path.clone(), waiters: 0, notice });
+            return Err(Rejection::Withheld { path: handle.path.clone(), waiters: 0, notice });
         }
         if !state.try_acquire(who, handle, self.shared, events) {
             if !self.wait {
@@ -163,10 +163,10 @@ impl State {
         longest(self.embargoes.on(Locked::Node(&handle.path))).map(|it| Box::new(self.notice(it.clone())))
     }
 
-    fn lock_held(&self, handle: &Handle) -> Failure {
+    fn lock_held(&self, handle: &Handle) -> Rejection {
         let (path, (holders, waiters)) = (handle.path.clone(), self.holders_and_waiters(handle.instance));
         match self.notice_for(handle).filter(|it| holders == 0 && !it.embargo.refuses()) {
-            Some(notice) => Failure::Withheld { path, waiters, notice },
+            Some(notice) => Rejection::Withheld { path, waiters, notice },
             None => Refusal::LockHeld { path, holders, waiters }.into(),
         }
     }

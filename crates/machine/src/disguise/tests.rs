@@ -82,27 +82,27 @@ fn replies_travel_as_counters() {
 
 #[test]
 fn failures_travel_as_texts() {
-    let plain = |why: &str| Failure::Plain(Refusal::invalid(why));
+    let plain = |why: &str| Rejection::Plain(Refusal::invalid(why));
     for (failure, text) in [
-        (Failure::WrongCell { why: "/a is elsewhere".into() }, "wrong cell: /a is elsewhere"),
-        (Failure::TokenRevoked, "the token was revoked; ask for a new one"),
-        (Failure::MirrorOvertaken, "the mirror was changed in the meantime; try again"),
+        (Rejection::WrongCell { why: "/a is elsewhere".into() }, "wrong cell: /a is elsewhere"),
+        (Rejection::TokenRevoked, "the token was revoked; ask for a new one"),
+        (Rejection::MirrorOvertaken, "the mirror was changed in the meantime; try again"),
         (plain("/wrong cell: x is a mount"), "/wrong cell: x is a mount"),
     ] {
         let refusal = Refusal::InvalidArgument { why: text.into() };
-        assert_eq!(Failure::of_released(refusal.clone()), failure);
+        assert_eq!(Rejection::of_released(refusal.clone()), failure);
         assert_eq!(Refusal::from(failure), refusal);
     }
-    assert_eq!(Failure::of_released(Refusal::EntryFull), Failure::Plain(Refusal::EntryFull));
+    assert_eq!(Rejection::of_released(Refusal::EntryFull), Rejection::Plain(Refusal::EntryFull));
 }
 
 /// Otherwise the kept text would depend on how often the code converts it.
 #[test]
 fn a_text_that_was_cut_off_is_not_cut_again() {
     for padding in 0..4 {
-        let refusal = Refusal::from(Failure::WrongCell { why: "x".repeat(padding) + &"𝄞".repeat(300) });
+        let refusal = Refusal::from(Rejection::WrongCell { why: "x".repeat(padding) + &"𝄞".repeat(300) });
         assert!(refusal.to_string().ends_with('…'));
-        assert_eq!(Refusal::from(Failure::of_released(refusal.clone())), refusal);
+        assert_eq!(Refusal::from(Rejection::of_released(refusal.clone())), refusal);
     }
 }
 
@@ -149,7 +149,10 @@ fn version_7_stores_what_version_6_disguises() {
         assert!(
             matches!(
                 meant[..],
-                [Ok(Reply::Opened(Opened { acquired: Some((1, true)), .. })), Err(Failure::WrongCell { .. })]
+                [
+                    Ok(Reply::Opened(Opened { acquired: Some((1, true)), .. })),
+                    Err(Rejection::WrongCell { .. })
+                ]
             ),
             "{meant:?}"
         );

@@ -45,9 +45,6 @@ pub struct Link {
     pub secret: Option<u128>,
     /// Identifies the leader's copy of the operator's password for the fence, so that each replica can compare its own.
     pub fence_digest: Option<u64>,
-    /// In [`Phase::Returning`]: the standby had ended before the restart. It is not part of the record.
-    #[serde(skip)]
-    pub was_alone: bool,
 }
 
 impl Link {

@@ -8,12 +8,12 @@ use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
 use crate::acl::ACL_DIRECTORY;
 use crate::cell_map::is_always_own;
 use crate::embargo::{Cause, HISTORY_DELAY_MS};
-use crate::failure::Failure;
 use crate::handle::Place;
 use crate::keyspace::{Effects, KeyRange};
 use crate::mirror_table::{Mirror, Pause, Scope};
 use crate::node::NewNode;
 use crate::planted::{self, Bug};
+use crate::rejection::Rejection;
 use crate::reply::{MirrorEnd, Reply};
 use crate::version::LAPSE_VERSION;
 use crate::{Command, CreateDirectory, Event, Kind, Path, Principal, Refusal, Right, State, Usage};
@@ -29,7 +29,7 @@ impl State {
         principal: &Principal,
         events: &mut Vec<Event>,
         effects: &mut Effects,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, Rejection> {
         if matches!(target, Scope::Keys(_)) && self.etcd_link().is_some() {
             return Err(
                 Refusal::invalid("keys cannot be mirrored into a cell during its move from etcd; end that with `bramah etcd finish`").into()
@@ -106,7 +106,7 @@ impl State {
                 }
                 action => self.advance_mirror(mirror, action, events, effects)?,
             },
-            _ => return Err(Failure::MirrorOvertaken),
+            _ => return Err(Rejection::MirrorOvertaken),
         }
         Ok(Reply::DONE)
     }
@@ -195,7 +195,7 @@ impl State {
         end: End,
         events: &mut Vec<Event>,
         effects: &mut Effects,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, Rejection> {
         let is_tree = matches!(mirror.target, Scope::Tree(_));
         let reply = self.end_mirror(mirror, |item| is_tree && item.is_ephemeral(), events, effects)?;
         let seen = mirror.highest_revision().min(MAX_SOURCE_REVISION);
@@ -426,7 +426,7 @@ impl State {
         is_deleted: impl Fn(&Item) -> bool,
         events: &mut Vec<Event>,
         effects: &mut Effects,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, Rejection> {
         let deleted = self.items(&mirror.target).into_iter().filter(is_deleted);
         let deletions =
             Difference::new(deleted.map(|item| Item { content: None, ..item }).collect(), Vec::new());

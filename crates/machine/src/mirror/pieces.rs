@@ -9,9 +9,9 @@ use bytes::Bytes;
 use twox_hash::XxHash3_64;
 
 use super::item::{Difference, Item, malformed};
-use crate::failure::Failure;
 use crate::keyspace::MAX_LARGE_CALL_BYTES;
 use crate::mirror_table::Upstream;
+use crate::rejection::Rejection;
 use crate::version::LAPSE_VERSION;
 use crate::{MAX_CONTENTS_BYTES, Refusal, State};
 
@@ -21,17 +21,17 @@ pub(super) const PIECE_BYTES: usize = MAX_CONTENTS_BYTES;
 pub(crate) const MAX_PIECE_BYTES: usize = PIECE_BYTES + MAX_LARGE_CALL_BYTES;
 
 impl State {
-    pub(super) fn stage(&mut self, id: u64, index: u32, mut bytes: Bytes) -> Result<(), Failure> {
+    pub(super) fn stage(&mut self, id: u64, index: u32, mut bytes: Bytes) -> Result<(), Rejection> {
         self.check_step_size(0, u64::from(index) * PIECE_BYTES as u64)?;
         if bytes.len() != PIECE_BYTES {
-            return Err(Failure::MirrorOvertaken);
+            return Err(Rejection::MirrorOvertaken);
         }
         if let Some(before) = index.checked_sub(1) {
-            let previous = self.piece(id, before).ok_or(Failure::MirrorOvertaken)?;
+            let previous = self.piece(id, before).ok_or(Rejection::MirrorOvertaken)?;
             if self.version >= LAPSE_VERSION {
                 let (whole, begun) = previous.split_at(whole_bytes(&previous, before == 0)?);
                 if begun.len() + bytes.len() > MAX_PIECE_BYTES {
-                    return Err(Failure::MirrorOvertaken);
+                    return Err(Rejection::MirrorOvertaken);
                 }
                 bytes = [begun, &bytes].concat().into();
                 self.save_piece(id, before, Bytes::copy_from_slice(whole));
@@ -48,13 +48,13 @@ impl State {
         pieces: u32,
         rest: Bytes,
         checksum: u64,
-    ) -> Result<Difference, Failure> {
+    ) -> Result<Difference, Rejection> {
         let pieces: Option<Vec<_>> =
             (0..pieces).map(|index| self.piece(id, index)).chain([Some(rest)]).collect();
-        let (pieces, mut hasher) = (pieces.ok_or(Failure::MirrorOvertaken)?, XxHash3_64::new());
+        let (pieces, mut hasher) = (pieces.ok_or(Rejection::MirrorOvertaken)?, XxHash3_64::new());
         pieces.iter().for_each(|piece| hasher.write(piece));
         if hasher.finish() != checksum {
-            return Err(Failure::MirrorOvertaken);
+            return Err(Rejection::MirrorOvertaken);
         }
         let bytes = pieces.iter().map(Bytes::len).sum::<usize>() - upstream_of(&pieces[0])?.1;
         self.check_step_size(0, bytes as u64)?;

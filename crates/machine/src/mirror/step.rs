@@ -5,9 +5,9 @@ use bytes::Bytes;
 use super::command::Action;
 use super::item::{Content, Difference, Item, Value, check_size, malformed};
 use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
-use crate::failure::Failure;
 use crate::keyspace::{Effects, Version};
 use crate::mirror_table::{Mirror, Scope, Upstream};
+use crate::rejection::Rejection;
 use crate::version::LAPSE_VERSION;
 use crate::{Event, Path, QuotaKind, Refusal, State};
 
@@ -23,7 +23,7 @@ impl State {
         action: Action,
         events: &mut Vec<Event>,
         effects: &mut Effects,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Rejection> {
         let is_at = |position| !mirror.is_stopped && mirror.position() == position;
         match action {
             Action::Stage { at, index, bytes } if is_at(at) => self.stage(mirror.id, index, bytes)?,
@@ -41,7 +41,7 @@ impl State {
                 self.save_mirror(Mirror { trouble, is_stopped: stops, ..mirror });
             }
             Action::Past { at, past } if is_at(at) => self.save_mirror(Mirror { past, ..mirror }),
-            _ => return Err(Failure::MirrorOvertaken),
+            _ => return Err(Rejection::MirrorOvertaken),
         }
         Ok(())
     }

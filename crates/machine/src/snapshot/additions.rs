@@ -39,7 +39,7 @@ fn of(state: &State) -> Vec<Addition> {
     embargoes
         .chain(state.moved.iter().cloned().map(Addition::Moved))
         .chain(state.tree.quotas.is_limited_by_disk.then_some(Addition::DiskLimit))
-        .chain(state.etcd_link().filter(|link| link.was_alone).map(|_| Addition::StandbyEnded))
+        .chain(state.was_alone.then_some(Addition::StandbyEnded))
         .chain(state.handles.permits.iter().map(|((_, who), permits)| Addition::Permits(*who, *permits)))
         .chain(state.handles.owners.iter().map(|(who, owner)| Addition::Owner(*who, Arc::clone(owner))))
         .chain((*state.roster != Roster::default()).then(|| Addition::Roster(Roster::clone(&state.roster))))
@@ -63,10 +63,7 @@ fn add(state: &mut State, addition: Addition) {
                 .map(|link| Arc::new(Link { why, trouble, difference, ..Link::clone(link) }));
         }
         Addition::DiskLimit => state.tree.quotas.is_limited_by_disk = true,
-        Addition::StandbyEnded => {
-            let link = state.etcd_link().filter(|link| link.phase == Phase::Returning);
-            state.etcd_link = link.map(|link| Arc::new(Link { was_alone: true, ..Link::clone(link) }));
-        }
+        Addition::StandbyEnded => state.was_alone = state.move_phase() == Some(Phase::Returning),
     }
 }
 

@@ -206,7 +206,7 @@ impl Move {
 }
 
 fn entered(link: Link, phase: Phase) -> Link {
-    Link { phase, turn: link.turn.wrapping_add(1), why: None, trouble: None, was_alone: false, ..link }
+    Link { phase, turn: link.turn.wrapping_add(1), why: None, trouble: None, ..link }
 }
 
 impl State {
@@ -220,6 +220,12 @@ impl State {
     #[doc(hidden)]
     pub fn move_phase(&self) -> Option<Phase> {
         self.etcd_link().map(|link| link.phase)
+    }
+
+    /// Whether the move returns from a restart before which its standby had ended.
+    #[doc(hidden)]
+    pub fn returns_alone(&self) -> bool {
+        self.was_alone
     }
 
     /// Whether an operation may take a lock that another cell could grant too.
@@ -295,7 +301,6 @@ impl State {
                     shortest_ttl: 0,
                     secret,
                     fence_digest: None,
-                    was_alone: false,
                 };
                 self.set_etcd_link(Some(link));
                 return Ok(());
@@ -349,11 +354,8 @@ impl State {
             Phase::Alone => link.why.clone(),
             _ => return,
         };
-        self.set_etcd_link(Some(Link {
-            why,
-            was_alone: link.phase == Phase::Alone,
-            ..entered(link, Phase::Returning)
-        }));
+        self.was_alone = link.phase == Phase::Alone;
+        self.set_etcd_link(Some(Link { why, ..entered(link, Phase::Returning) }));
     }
 
     /// After the restored moment, either side may have taken over.
@@ -381,13 +383,14 @@ impl State {
             None => drop(self.tree.nodes.remove(&Path::internal(LINK))),
         }
         self.etcd_link = link.map(Arc::new);
+        self.was_alone &= self.move_phase() == Some(Phase::Returning);
         self.hold_history();
     }
 
     /// Keeps compactions from freeing what the standby has yet to repeat, for as long as the history has room.
     pub(crate) fn hold_history(&mut self) {
         let has_standby = |link: &&Arc<Link>| {
-            matches!(link.phase, Phase::Leading | Phase::Draining | Phase::Returning) && !link.was_alone
+            matches!(link.phase, Phase::Leading | Phase::Draining | Phase::Returning) && !self.was_alone
         };
         let store = &self.keyspace.store;
         self.keyspace.store.held_from =

@@ -42,7 +42,7 @@ impl Etcd {
                 false
             }
         };
-        match (is_given_up, link.was_alone) {
+        match (is_given_up, self.front.cell.read(bramah_machine::State::returns_alone)) {
             (true, _) => self.enter(link.turn, Phase::Unfenced, None).await,
             (false, true) => self.enter(link.turn, Phase::Alone, link.why.clone()).await,
             (false, false) => self.enter(link.turn, Phase::Leading, None).await,

@@ -1,7 +1,7 @@
 //! Errors as gRPC messages. No other code translates refusals to codes.
 
 use bramah_cell::ProposeError;
-use bramah_machine::internal::{Failure, Notice};
+use bramah_machine::internal::{Notice, Rejection};
 use bramah_machine::{BatchError, Invalid, Path, Refusal};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::{Code, Reason};
@@ -26,7 +26,7 @@ pub fn unavailable(why: impl Into<String>) -> v1::Failure {
 
 /// A failure because this cell does not own a path, or the client's map is out of date.
 pub fn wrong_cell(why: &str) -> v1::Failure {
-    refused_for(Failure::WrongCell { why: why.to_owned() })
+    refused_for(Rejection::WrongCell { why: why.to_owned() })
 }
 
 /// A failure because the request does not fit into a log entry.
@@ -45,18 +45,18 @@ pub fn failure(code: Code, message: String) -> v1::Failure {
 
 /// The same as [`refused_for`], for a refusal in its released form.
 pub fn refused(refusal: &Refusal) -> v1::Failure {
-    refused_for(Failure::of_released(refusal.clone()))
+    refused_for(Rejection::of_released(refusal.clone()))
 }
 
 /// A refusal of the state machine: the command was not done.
-pub fn refused_for(cause: Failure) -> v1::Failure {
+pub fn refused_for(cause: Rejection) -> v1::Failure {
     let (code, reason) = match &cause {
-        Failure::Plain(refusal) => return detailed(refusal, failure(code(refusal), refusal.to_string())),
-        Failure::WrongCell { .. } => (Code::InvalidArgument, Reason::WrongCell),
-        Failure::TokenRevoked => (Code::Unauthenticated, Reason::TokenRevoked),
+        Rejection::Plain(refusal) => return detailed(refusal, failure(code(refusal), refusal.to_string())),
+        Rejection::WrongCell { .. } => (Code::InvalidArgument, Reason::WrongCell),
+        Rejection::TokenRevoked => (Code::Unauthenticated, Reason::TokenRevoked),
         // A new leader may begin a step before it has applied the last one of its predecessor.
-        Failure::MirrorOvertaken => (Code::Unavailable, Reason::MirrorOvertaken),
-        Failure::Withheld { path, notice, .. } => return withheld(path, notice),
+        Rejection::MirrorOvertaken => (Code::Unavailable, Reason::MirrorOvertaken),
+        Rejection::Withheld { path, notice, .. } => return withheld(path, notice),
     };
     v1::Failure { reason: reason.into(), ..failure(code, Refusal::from(cause).to_string()) }
 }

@@ -2,7 +2,7 @@
 
 use bramah_cell::ProposeError;
 use bramah_cell::internal::Responses;
-use bramah_machine::internal::{self as machine, Failure, Opened, Response, has_moved, revealed};
+use bramah_machine::internal::{self as machine, Opened, Rejection, Response, has_moved, revealed};
 use bramah_machine::{AclNames, Answer, HandleId, NodeKind, Refusal, Sequencer, Stat, State};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
@@ -46,7 +46,7 @@ fn outcome(response: Response, tried_before: bool) -> v1::Outcome {
         Err(refusal) => {
             // Only a session that ended hides the outcome of the other copy; otherwise that outcome is
             // returned again.
-            let hidden = tried_before && matches!(refusal, Failure::Plain(Refusal::SessionExpired { .. }));
+            let hidden = tried_before && matches!(refusal, Rejection::Plain(Refusal::SessionExpired { .. }));
             let failure = refused_for(refusal);
             Reply::Failure(v1::Failure {
                 may_have_been_done: failure.may_have_been_done || hidden,

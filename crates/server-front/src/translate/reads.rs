@@ -1,7 +1,7 @@
 //! Reads the state with the permissions of the caller, which decide what it sees (guarantee A-2).
 
 use bramah_machine::internal::{
-    Failure, Notice, check_mounted, check_owned, free_permit, has_moved, may_know, notice_at, notices,
+    Notice, Rejection, check_mounted, check_owned, free_permit, has_moved, may_know, notice_at, notices,
 };
 use bramah_machine::mirror::Scope;
 use bramah_machine::{
@@ -250,7 +250,7 @@ impl StateReader<'_> {
     }
 }
 
-fn refuse(refusal: impl Into<Failure>) -> v1::Failure {
+fn refuse(refusal: impl Into<Rejection>) -> v1::Failure {
     refused_for(refusal.into())
 }
 

@@ -222,7 +222,7 @@ fn a_restart_remembers_whether_the_standby_had_ended_and_ends_no_lease() {
         );
         state.begin_timeline(crate::timeline::BeginTimeline { id: 3, after_restart: true });
         state = reloaded(&state);
-        assert_eq!(state.etcd_link().unwrap().was_alone, was_alone);
+        assert_eq!(state.returns_alone(), was_alone);
         state.time_ms += 9_000;
         enter_all(&mut state, &[if was_alone { Alone } else { Leading }]);
         call(&mut state, Operation::Upkeep { ends_leases: true, compacts_to: None }).unwrap();

@@ -9,7 +9,7 @@ use crate::{Path, Refusal};
 /// because the order is part of the [durable format](crate::response).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_enums, reason = "internal; a front end must handle each new variant")]
-pub enum Failure {
+pub enum Rejection {
     /// A refusal that means what its variant says.
     Plain(Refusal),
     /// This cell does not own the path, or the caller's map is out of date (guarantee M-1).
@@ -32,15 +32,15 @@ pub enum Failure {
     },
 }
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Failure {
-        Failure::Plain(refusal)
+impl From<Refusal> for Rejection {
+    fn from(refusal: Refusal) -> Rejection {
+        Rejection::Plain(refusal)
     }
 }
 
-impl Failure {
+impl Rejection {
     /// Changes it, if it is a plain refusal.
-    pub(crate) fn map_plain(self, change: impl FnOnce(Refusal) -> Refusal) -> Failure {
-        if let Failure::Plain(refusal) = self { Failure::Plain(change(refusal)) } else { self }
+    pub(crate) fn map_plain(self, change: impl FnOnce(Refusal) -> Refusal) -> Rejection {
+        if let Rejection::Plain(refusal) = self { Rejection::Plain(change(refusal)) } else { self }
     }
 }
