@@ -88,11 +88,9 @@ async fn dial_and_log(dialer: &mut Dialer<'_>) -> (Connection, Target) {
 }
 
 fn remember(link: &Link, target: &Target) {
-    if target.address != target.resolved {
-        let is_new =
-            |found: &mut BTreeMap<_, _>| found.insert(link.member, target.clone()).as_ref() != Some(target);
-        link.local.found.send_if_modified(is_new);
-    }
+    let is_new =
+        |found: &mut BTreeMap<_, _>| found.insert(link.member, target.clone()).as_ref() != Some(target);
+    link.local.found.send_if_modified(is_new);
 }
 
 /// Measures the round trip until a probe fails.

@@ -1,4 +1,5 @@
-//! Keeps on disk where the members' host names last led, so that a cell can restart while DNS is down.
+//! Keeps on disk where the members last answered. So a cell can restart while DNS is down, and a replica that cannot read its
+//! log finds the members that its settings do not name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +40,7 @@ pub(crate) async fn store_addresses(
         let owner = Arc::clone(&replica);
         if let Err(error) = disk::run(&replica.world.disk, move || owner.folder.store_addresses(&text)).await
         {
-            tracing::warn!(%error, "cannot store the member addresses, so a restart will need DNS");
+            tracing::warn!(%error, "cannot store the member addresses, so a restart depends on DNS and on the settings");
             found.mark_changed();
             sleep(RETRY_PAUSE).await;
         }

@@ -95,6 +95,19 @@ async fn assert_whole(trio: &Trio) {
     assert!(digests.len() == 3 && digests.iter().all(|digest| *digest == digests[0]), "{digests:?}");
 }
 
+/// Guarantee G-4, in a cell that has grown from one replica.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_replica_finds_members_that_its_settings_do_not_name() {
+    let mut trio = Trio::start(small()).await;
+    write_last_snapshots(&mut trio).await;
+    write_markers(&trio).await;
+    until("it has stored an address", || trio.data(1).join("addresses").exists()).await;
+    trio.kill(1).await;
+    damage_marker(&trio.data(1), 2, 0);
+    trio.start_replica_with(1, |config| config.members.truncate(1)).await.unwrap();
+    assert_whole(&trio).await;
+}
+
 /// Guarantee G-4.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_that_are_all_damaged_repair_each_other() {

@@ -13,8 +13,9 @@ use rand::seq::SliceRandom;
 
 use super::{Replica, Storm, make};
 
-/// How long a replica may take to give up, to finish a scrub, or to be replaced.
-const LIMIT_MS: u64 = 60_000;
+/// How long a replica may take to give up, to finish a scrub, or to be replaced. Its patience does not include the time that it
+/// spends on copying.
+const LIMIT_MS: u64 = 180_000;
 
 /// Bytes of a file of a replica.
 type Place = (usize, PathBuf, Range<u64>);
