@@ -138,7 +138,7 @@ impl Path {
         if text == "/" {
             return Ok(Path::root());
         }
-        let name_at = check(text)?;
+        let name_at = check_plain(text).map_or_else(|| check(text), Ok)?;
         Ok(Path { text: Arc::from(text), name_at })
     }
 
@@ -261,6 +261,24 @@ impl Path {
     }
 }
 
+/// The result of [`check`] for a usual name, in one pass. Each replica checks each name of a log entry.
+fn check_plain(text: &str) -> Option<u16> {
+    // Such a short name can be neither too deep, nor have too long a component.
+    if text.len() > 2 * MAX_DEPTH || !text.starts_with('/') || text.starts_with("/ls") {
+        return None;
+    }
+    let mut name_at = 1;
+    for (at, byte) in text.bytes().enumerate().skip(1) {
+        match byte {
+            b'0'..=b'~' | b' '..=b'-' => {}
+            b'.' if at > name_at => {}
+            b'/' if at > name_at => name_at = at + 1,
+            _ => return None,
+        }
+    }
+    (name_at < text.len()).then_some(name_at as u16)
+}
+
 /// Checks a name other than `/`, and returns the start of its last component.
 fn check(text: &str) -> Result<u16, InvalidPath> {
     if !text.starts_with('/') {
@@ -304,10 +322,6 @@ fn check_component(component: &str) -> Result<(), InvalidPath> {
             component: shortened(component),
             bytes: component.len(),
         });
-    }
-    // Nearly all names are printable ASCII, which one pass over the bytes confirms.
-    if component.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
-        return Ok(());
     }
     match component.chars().find(|character| character.is_control()) {
         Some(character) => {
@@ -415,6 +429,16 @@ mod tests {
 
     fn path(text: &str) -> Path {
         Path::parse(text).unwrap()
+    }
+
+    #[test]
+    fn the_short_check_accepts_only_what_the_full_one_does() {
+        let parts = ["", "/", ".", "a", "ls", "\u{7f}", "\n", &"/a".repeat(MAX_DEPTH)];
+        for number in 0..1 << 15 {
+            let text: String = (0..5).map(|place| parts[number >> (3 * place) & 7]).collect();
+            assert!(check_plain(&text).is_none_or(|name_at| check(&text) == Ok(name_at)), "{text:?}");
+        }
+        assert_eq!(check_plain("/apps/web-1.conf"), Some(6));
     }
 
     /// Guarantee N-1: the limits themselves are allowed.
