@@ -159,7 +159,7 @@ impl State {
     fn answers_belong_to_sessions(&self) -> Check {
         let sessions = &self.sessions;
         self.sessions_have_openers()?;
-        let parts = sessions.answers.values().map(crate::session::parts).sum::<usize>();
+        let parts = sessions.answers.iter().map(|(.., answer)| crate::session::parts(answer)).sum::<usize>();
         ensure(parts == sessions.parts, || {
             format!("the kept answers have {parts} parts, but {} are recorded", sessions.parts)
         })?;
@@ -186,7 +186,7 @@ impl State {
         ensure((1..=self.sessions.opened).contains(&id.0), || broken("it was never opened"))?;
         ensure(session.kept <= MAX_KEPT_PER_SESSION, || broken("it keeps too many answers"))?;
         let (mut found, mut bytes) = (0, 0);
-        for ((_, number), outcome) in self.sessions.answers.range((id, 0)..=(id, u64::MAX)) {
+        for (number, outcome) in self.sessions.answers.of(id) {
             found += 1;
             bytes += bytes_of(outcome);
             ensure(*number > session.confirmed, || broken("it keeps an answer that was confirmed"))?;
@@ -443,7 +443,7 @@ mod tests {
         damage_with(|state| state.tree.revisions = crate::tree::Revisions::at(u64::MAX));
         damage_with(|state| state.sessions.opened = 0);
         damage_with(|state| drop(state.sessions.sessions.remove(&SessionId(1))));
-        damage_with(|state| drop(state.sessions.answers.remove(&(SessionId(1), 5))));
+        damage_with(|state| state.sessions.answers.remove_up_to(SessionId(1), 5, |_| ()));
         damage_with(|state| state.sessions.sessions.get_mut(&SessionId(1)).unwrap().confirmed = 5);
         damage_with(|state| state.sessions.sessions.get_mut(&SessionId(1)).unwrap().highest = 4);
         damage_with(|state| state.keys.by_expiry.clear());

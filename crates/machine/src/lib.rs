@@ -38,6 +38,7 @@ mod acl_names;
 mod kept;
 mod shares;
 mod keys;
+mod answers;
 mod session;
 mod node;
 mod acl_files;

@@ -7,6 +7,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::acl::Principal;
+use crate::answers::Answers;
 use crate::kept::bytes_of;
 use crate::planted::{self, Bug};
 use crate::reply::Reply;
@@ -51,9 +52,6 @@ pub(crate) fn session_limit(version: u32) -> SharedLimit {
     let most = max_sessions(version) as u64;
     SharedLimit { most, share: SESSIONS_SHARE, reserve: if version < 2 { 0 } else { most / 10 } }
 }
-
-/// Up to this many confirmed numbers are looked up one by one.
-const FEW_NUMBERS: u64 = 8;
 
 /// Identifies the sender of a command, and the command among those of that sender.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,13 +167,10 @@ pub enum Lapse {
 }
 
 /// All sessions, and the answers that are kept for them.
-///
-/// One map contains the answers of all sessions: separate maps for 100,000 sessions would cost kilobytes
-/// each, mostly for a single answer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sessions {
     pub(crate) sessions: OrdMap<SessionId, Session>,
-    pub(crate) answers: OrdMap<(SessionId, u64), Response>,
+    pub(crate) answers: Answers,
     /// The number of answers, with one for each operation of a transaction.
     pub(crate) parts: usize,
     /// The size of these answers in bytes.
@@ -225,7 +220,7 @@ impl Sessions {
         self.openers.take(&session.principal, 1);
         self.revoked.remove(&id);
         self.lapses.remove(&id);
-        self.forget_answers(id, 0, u64::MAX);
+        self.forget_answers(id, u64::MAX);
         Ok(())
     }
 
@@ -238,21 +233,24 @@ impl Sessions {
         confirmed: u64,
         version: u32,
     ) -> Result<Option<Response>, Refusal> {
+        let mut session = self.sessions.get(&id).ok_or(Refusal::SessionExpired { session: id })?;
         if number == 0 {
-            self.session_mut(id)?;
             return Err(Refusal::Invalid(Invalid::NumberZero));
         }
-        self.confirm(id, confirmed)?;
-        self.look_up(id, number, version)
+        if confirmed > session.confirmed {
+            self.confirm(id, confirmed)?;
+            session = &self.sessions[&id];
+        }
+        self.look_up(id, session, number, version)
     }
 
     /// Removes the answers to all commands up to this number, which the client has received.
     pub(crate) fn confirm(&mut self, id: SessionId, confirmed: u64) -> Result<(), Refusal> {
         let session = self.session_mut(id)?;
         if confirmed > session.confirmed {
-            let from = std::mem::replace(&mut session.confirmed, confirmed) + 1;
+            session.confirmed = confirmed;
             if session.kept > 0 {
-                let (forgotten, bytes) = self.forget_answers(id, from, confirmed);
+                let (forgotten, bytes) = self.forget_answers(id, confirmed);
                 let session = self.session_mut(id)?;
                 session.kept -= forgotten;
                 session.kept_bytes -= bytes;
@@ -261,15 +259,20 @@ impl Sessions {
         Ok(())
     }
 
-    fn look_up(&self, id: SessionId, number: u64, version: u32) -> Result<Option<Response>, Refusal> {
-        let session = self.sessions.get(&id).ok_or(Refusal::SessionExpired { session: id })?;
+    fn look_up(
+        &self,
+        id: SessionId,
+        session: &Session,
+        number: u64,
+        version: u32,
+    ) -> Result<Option<Response>, Refusal> {
         let confirmed = session.confirmed;
         if number <= confirmed {
             return Err(Refusal::StaleDuplicate { session: id, number, confirmed });
         }
         if number <= session.highest
             && !planted::is(Bug::NoDedup)
-            && let Some(outcome) = self.answers.get(&(id, number))
+            && let Some(outcome) = self.answers.get(id, number)
         {
             return Ok(Some(outcome.clone()));
         }
@@ -291,7 +294,7 @@ impl Sessions {
         let (more, bytes) = (parts(&outcome), bytes_of(&outcome));
         session.highest = session.highest.max(number);
         // There is an old answer only if copies are done again: see [`Bug::NoDedup`].
-        let old = self.answers.insert((id, number), outcome);
+        let old = self.answers.insert(id, number, outcome);
         let (old_parts, old_bytes) = old.as_ref().map_or((0, 0), |old| (parts(old), bytes_of(old)));
         session.kept += u32::from(old.is_none());
         session.kept_bytes = session.kept_bytes + bytes - old_bytes;
@@ -301,7 +304,7 @@ impl Sessions {
 
     /// Simulates a snapshot without the answers: see [`planted`].
     pub(crate) fn forget_all_answers(&mut self) {
-        (self.answers, self.parts, self.bytes) = (OrdMap::new(), 0, 0);
+        (self.answers, self.parts, self.bytes) = Default::default();
         let ids: Vec<SessionId> = self.sessions.keys().copied().collect();
         for id in ids {
             if let Some(session) = self.sessions.get_mut(&id) {
@@ -314,25 +317,14 @@ impl Sessions {
         self.sessions.get_mut(&id).ok_or(Refusal::SessionExpired { session: id })
     }
 
-    /// Removes the answers of a session in a range of numbers, and returns how many there were, and their
-    /// size.
-    fn forget_answers(&mut self, id: SessionId, from: u64, up_to: u64) -> (u32, u64) {
-        // Most commands confirm one or two numbers: looking up each is cheaper than searching for the next.
+    /// Removes the answers of a session up to a number, and returns how many there were, and their size.
+    fn forget_answers(&mut self, id: SessionId, up_to: u64) -> (u32, u64) {
         let (before, bytes) = (self.answers.len(), self.bytes);
-        if up_to - from < FEW_NUMBERS {
-            (from..=up_to).for_each(|number| self.forget_answer((id, number)));
-        } else {
-            let found: Vec<_> = self.answers.range((id, from)..=(id, up_to)).map(|(&key, _)| key).collect();
-            found.into_iter().for_each(|key| self.forget_answer(key));
-        }
+        self.answers.remove_up_to(id, up_to, |old| {
+            self.parts -= parts(old);
+            self.bytes -= bytes_of(old);
+        });
         ((before - self.answers.len()) as u32, bytes - self.bytes)
-    }
-
-    fn forget_answer(&mut self, key: (SessionId, u64)) {
-        if let Some(old) = self.answers.remove(&key) {
-            self.parts -= parts(&old);
-            self.bytes -= bytes_of(&old);
-        }
     }
 }
 
@@ -497,14 +489,14 @@ mod tests {
         let id = sessions.open(Session { lease_ms: 12_000, ..Session::default() }, 1).unwrap();
         let other = SessionId(id.0 + 1);
         let answer: Response = Err(Refusal::NotFound { path: Path::root() }.into());
-        sessions.answers =
-            (0..MAX_KEPT_ANSWERS as u64).map(|number| ((other, number), answer.clone())).collect();
+        (0..MAX_KEPT_ANSWERS as u64)
+            .for_each(|number| drop(sessions.answers.insert(other, number, answer.clone())));
         sessions.parts = MAX_KEPT_ANSWERS;
         sessions.bytes = MAX_KEPT_ANSWERS as u64 * bytes_of(&answer);
         let refusal = Refusal::TooManyAnswers { kept: MAX_KEPT_ANSWERS as u64 };
         assert!(refusal.is_overload());
         assert_eq!(sessions.admit(id, 1, 0, 1), Err(refusal));
-        sessions.forget_answer((other, 0));
+        sessions.forget_answers(other, 0);
         assert_eq!(sessions.admit(id, 1, 0, 1), Ok(None));
     }
 

@@ -228,7 +228,7 @@ impl State {
             records.record(&(who, &**handle))?;
         }
         self.write_locks(&mut records)?;
-        for ((session, number), outcome) in &self.sessions.answers {
+        for (session, number, outcome) in self.sessions.answers.iter() {
             records.record(&(session, number, Stored(outcome)))?;
         }
         self.write_keys(&mut records, &self.keys)?;

@@ -28,7 +28,7 @@ impl ConfirmAnswers {
 impl State {
     /// The number of answers that are kept for the commands of a session up to this number.
     pub fn answers_up_to(&self, session: SessionId, number: u64) -> usize {
-        self.sessions.answers.range((session, 0)..=(session, number)).count()
+        self.sessions.answers.of(session).take_while(|(kept, _)| *kept <= number).count()
     }
 }
 

@@ -164,14 +164,11 @@ pub(super) fn read_answers(
     counts: &Counts,
     sessions: &mut Sessions,
 ) -> Result<(), SnapshotError> {
+    let mut last = None;
     for index in 0..counts.answers {
         let (id, number, Stored(outcome)): (SessionId, u64, Stored<Response>) =
             records.record("answer", index)?;
-        check_order(
-            "answer",
-            index,
-            sessions.answers.get_max().is_none_or(|(last, _)| *last < (id, number)),
-        )?;
+        check_order("answer", index, last.replace((id, number)) < Some((id, number)))?;
         let known = sessions.sessions.contains_key(&id);
         check("answer", index, known, || format!("is for session {id}, which does not exist"))?;
         sessions.keep_answer(id, number, outcome);
