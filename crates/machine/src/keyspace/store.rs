@@ -51,7 +51,8 @@ struct Key {
     /// The newest version that was swept, unless that is a deletion or `newest`.
     base: Option<Arc<Version>>,
     /// The shortcut for the next version, and how many versions have had it.
-    shortcut: (u64, u32),
+    shortcut: u64,
+    shortcut_uses: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -481,7 +482,7 @@ impl Counted for Key {
 impl Key {
     fn of(newest: Arc<Version>, position: u64) -> Key {
         let (revision, is_live) = (newest.revision, !newest.is_deletion());
-        Key { newest, revision, is_live, position, base: None, shortcut: (position, 0) }
+        Key { newest, revision, is_live, position, base: None, shortcut: position, shortcut_uses: 0 }
     }
 
     /// Makes a version the newest. Returns its entry for the log, and the version before it if that was live.
@@ -491,12 +492,12 @@ impl Key {
         position: u64,
         first: u64,
     ) -> (Logged, Option<Arc<Version>>) {
-        let (shortcut, uses) = self.shortcut;
+        let (shortcut, uses) = (self.shortcut, self.shortcut_uses);
         let logged = Logged { version: Arc::clone(&version), previous: self.position, shortcut };
         let old = std::mem::replace(self, Key::of(version, position));
         self.base = if old.position < first { Some(Arc::clone(&old.newest)) } else { old.base };
         if uses < SHORTCUT {
-            self.shortcut = (shortcut, uses + 1);
+            (self.shortcut, self.shortcut_uses) = (shortcut, uses + 1);
         }
         (logged, old.is_live.then_some(old.newest))
     }

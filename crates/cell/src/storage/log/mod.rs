@@ -75,7 +75,7 @@ pub struct LogOptions {
     /// new log is shorter, so that a replica starts quickly, and each later one is twice as long as the one
     /// before.
     pub segment_bytes: u64,
-    /// How many bytes of entries that are on disk are also kept in memory.
+    /// How many bytes of entries that are on disk are at most kept in memory, too.
     pub cache_bytes: u64,
     /// A read returns at most this many bytes of entries, but at least one entry.
     pub read_bytes: u64,

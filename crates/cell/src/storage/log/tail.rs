@@ -19,6 +19,8 @@ use super::record::{Entry, LogId, weight};
 use super::segment::Segment;
 use crate::consensus::TypeConfig;
 
+/// A follower that lacks more entries than this is seconds behind, and gets them from the disk.
+const CACHED_ENTRIES: usize = 1_024;
 /// While the log saves memory, its cache has one part in this many of its size.
 const SMALL_CACHE_PART: u64 = 4;
 /// The same for its queue.
@@ -246,7 +248,7 @@ impl Tail {
     /// Shrinks the cache to about `limit` bytes. Entries that are not on disk stay.
     pub(super) fn shrink(&mut self, limit: u64) {
         let limit = if self.saves_memory { limit / SMALL_CACHE_PART } else { limit };
-        while self.recent_bytes > limit {
+        while self.recent_bytes > limit || self.recent.len() > CACHED_ENTRIES {
             let oldest = self.slots.len() - self.recent.len();
             if self.slots[oldest].place.segment == 0 {
                 return;
@@ -332,6 +334,21 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn small_entries_do_not_fill_the_cache() {
+        let mut tail = Tail::default();
+        for index in 0..2 * CACHED_ENTRIES as u64 {
+            let entry = Entry {
+                log_id: super::super::record::index_only(index),
+                payload: openraft::EntryPayload::Blank,
+            };
+            let serial = tail.append(&[entry].into()).unwrap();
+            tail.place(index, serial, Place { segment: 1, ..Place::NOWHERE });
+        }
+        tail.shrink(u64::MAX);
+        assert_eq!(tail.recent.len(), CACHED_ENTRIES);
+    }
 
     /// Guarantee G-8: what counts is how long the oldest data has waited, even if the writer is delayed and
     /// takes more.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Counted;
-use super::sorted_keys::SortedKeys;
+use super::sorted_keys::{SortedKeys, insert_tightly};
 
 /// A node with this many items is split. Unit tests have small nodes, so that their trees are deep.
 const FULL: usize = if cfg!(test) { 8 } else { 32 };
@@ -85,7 +85,7 @@ impl<V: Counted> Node<V> {
         match &mut self.items {
             Items::Leaf(values) => {
                 self.keys.insert(at, key);
-                values.insert(at, value);
+                insert_tightly(values, at, value);
             }
             Items::Branch(children) => {
                 Arc::make_mut(&mut children[at]).insert(key, value);

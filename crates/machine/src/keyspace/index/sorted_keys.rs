@@ -62,7 +62,7 @@ impl SortedKeys {
 
     pub(super) fn insert(&mut self, at: usize, key: Bytes) {
         let head = key.strip_prefix(&self.prefix[..]).filter(|_| !self.keys.is_empty()).map(head_of);
-        self.keys.insert(at, key);
+        insert_tightly(&mut self.keys, at, key);
         match head {
             Some(head) => self.heads.insert(at, head),
             None => self.find_heads(),
@@ -94,6 +94,14 @@ impl SortedKeys {
         self.prefix = SmallVec::from_slice(&first[..shared]);
         self.heads = self.keys.iter().map(|key| head_of(&key[shared..])).collect();
     }
+}
+
+/// Doubling would leave nearly half of a node empty, because many nodes get only a few more keys after their split.
+pub(super) fn insert_tightly<T>(items: &mut Vec<T>, at: usize, item: T) {
+    if items.len() == items.capacity() {
+        items.reserve_exact(4);
+    }
+    items.insert(at, item);
 }
 
 fn head_of(rest: &[u8]) -> u64 {
