@@ -14,7 +14,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::command::OpenOption;
-use crate::keyspace::MAX_LARGE_CALL_BYTES;
+use crate::keyspace::{MAX_LARGE_CALL_BYTES, Operation};
 use crate::op::Op;
 use crate::response::{Response, Stored};
 use crate::tagged::{self, Tagged};
@@ -81,6 +81,15 @@ impl LogEntry {
 /// Whether an entry revokes a session.
 pub fn revokes(entry: &LogEntry) -> bool {
     entry.tagged.iter().any(|(_, op)| matches!(op, Op::RevokeSession(_)))
+}
+
+/// Whether an encoded batch does nothing but renew leases of the keyspace.
+pub fn only_renews(encoded: &[u8]) -> bool {
+    let renews = |request: Request| matches!(request.command, Command::Keyspace(call) if matches!(call.operation, Operation::Renew(_)));
+    split(encoded).is_ok_and(|(_, all)| {
+        !all.is_empty()
+            && all.iter().all(|it| Decoded::new(it, 0).is_ok_and(|decoded| renews(decoded.request)))
+    })
 }
 
 impl From<Batch> for LogEntry {
@@ -172,7 +181,7 @@ impl Request {
     #[doc(hidden)]
     pub fn encode_with(&self, conditions: &Conditions) -> Result<Vec<u8>, BatchError> {
         check_rules(self, 0)?;
-        let encoded = with_conditions(postcard::to_stdvec(self).map_err(encoding)?, conditions)?;
+        let encoded = with_conditions(encode_exactly(self)?, conditions)?;
         check_length_of(matches!(self.command, Command::Keyspace(_)), encoded.len())?;
         Ok(encoded)
     }
@@ -195,6 +204,13 @@ pub fn encode_tagged(
     let encoded = with_conditions(encoded, conditions)?;
     check_length_of(tagged::is_large(command), encoded.len())?;
     Ok(encoded)
+}
+
+/// Measuring a value costs less than growing its buffer.
+fn encode_exactly(value: &impl serde::Serialize) -> Result<Vec<u8>, BatchError> {
+    let length =
+        postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).map_err(encoding)?;
+    postcard::to_io(value, Vec::with_capacity(length)).map_err(encoding)
 }
 
 fn with_conditions(mut request: Vec<u8>, conditions: &Conditions) -> Result<Vec<u8>, BatchError> {
@@ -351,6 +367,7 @@ impl BatchBuilder {
 /// Appends an encoded request to a sequence for [`BatchBuilder::push_all_encoded`].
 pub fn append_to_run(run: &mut Vec<u8>, request: &[u8]) -> Result<(), BatchError> {
     check_request_length(request.len())?;
+    run.reserve(LENGTH_BYTES + request.len());
     run.extend_from_slice(&(request.len() as u32).to_le_bytes());
     run.extend_from_slice(request);
     Ok(())
@@ -400,7 +417,7 @@ pub fn decode_touching(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
 
 /// Encodes responses to send them to another replica.
 pub fn encode_responses(responses: &[Response]) -> Result<Vec<u8>, BatchError> {
-    postcard::to_stdvec(&Vec::from_iter(responses.iter().map(Stored))).map_err(encoding)
+    encode_exactly(&Vec::from_iter(responses.iter().map(Stored)))
 }
 
 /// Decodes what [`encode_responses`] encoded.

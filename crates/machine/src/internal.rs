@@ -6,7 +6,7 @@
 pub use crate::apply::respond;
 pub use crate::batch::{
     LogEntry, append_to_run, check_requests, decode_outcomes, decode_requests, decode_responses,
-    decode_touching, encode_outcomes, encode_responses, encode_tagged, max_batch_bytes, revokes,
+    decode_touching, encode_outcomes, encode_responses, encode_tagged, max_batch_bytes, only_renews, revokes,
 };
 pub use crate::capacity::SetCapacity;
 pub use crate::cell_map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountState};

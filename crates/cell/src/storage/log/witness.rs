@@ -25,6 +25,11 @@ pub(super) struct Witness {
 }
 
 impl Witness {
+    /// Whether no group has followed the last mark.
+    pub(super) fn names_end(&self) -> bool {
+        self.written.is_none()
+    }
+
     /// Records, if that is due, that a segment is synced up to `durable`. Returns what holds after the next sync.
     pub(super) fn write(
         &mut self,

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bramah_machine::internal::only_renews;
 use bramah_machine::planted::{self, Bug};
 use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
@@ -71,6 +72,8 @@ struct Group {
     placed: Vec<PlacedEntry>,
     callbacks: Vec<IOFlushed<TypeConfig>>,
     weight: u64,
+    /// Whether it has more than renewals of leases. A mark would double what these write, and the next one follows soon.
+    needs_mark: bool,
 }
 
 struct PlacedEntry {
@@ -96,7 +99,7 @@ pub(super) struct Writer {
     next_index: u64,
     /// The newest index that is known to be committed, plus one.
     committed: u64,
-    /// Whether the log contains a record that its last group is on disk.
+    /// Whether the log contains a record that its last group is on disk, or needs none.
     marked: bool,
     witness: Witness,
     /// Since when the control file has contained a prepared vote instead of the one that was given.
@@ -309,6 +312,8 @@ impl Writer {
         let (length, durable) = (payload.len() as u32, self.durable as u32);
         let header = Header { length, kind, log_id, committed: self.committed, durable };
         encode(&mut self.group.bytes, self.segment.seed, header, payload);
+        let is_renewal = || kind == Kind::Normal && payload.len() < PAGE_BYTES && only_renews(payload);
+        self.group.needs_mark |= !self.marked || !is_renewal();
     }
 
     fn room(&self) -> usize {
@@ -344,7 +349,7 @@ impl Writer {
             self.shared.entry_syncs.end(first.index..=last.index, began);
         }
         let begin = std::mem::replace(&mut self.durable, end);
-        (self.marked, self.witness) = (false, witness);
+        (self.marked, self.witness) = (!std::mem::take(&mut self.group.needs_mark), witness);
         self.mean_group_bytes = (self.mean_group_bytes * 7 + length) / 8;
         self.shared.syncs.fetch_add(1, Ordering::Relaxed);
         self.shared.written_bytes.fetch_add(length as u64, Ordering::Relaxed);
@@ -498,7 +503,10 @@ impl Writer {
         if !self.marked && !rested && !closing {
             return Ok(Turn::WaitAtMost(self.shared.options.mark_delay));
         }
-        if !self.marked && !self.sealed && self.room() >= HEADER_BYTES + SEAL_BYTES {
+        if (!self.marked || (closing && !self.witness.names_end()))
+            && !self.sealed
+            && self.room() >= HEADER_BYTES + SEAL_BYTES
+        {
             // If the last entry is damaged later, this still says which one it was.
             let tail = self.shared.tail.lock();
             let last = tail.last().filter(|_| tail.queue.is_empty());

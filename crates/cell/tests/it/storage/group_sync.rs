@@ -178,3 +178,43 @@ fn zeros_and_synced_records_leave_the_page_cache() {
         disk.gate.change(|state| assert_eq!(state.evicted, [(0, 1 << 20)]));
     });
 }
+
+#[test]
+fn a_keep_alive_gets_no_mark_of_its_own() {
+    use bramah_machine::keyspace::{Call, Operation};
+    use bramah_machine::{BatchBuilder, Command, Identity, Request};
+    let (folder, disk) = (tempfile::tempdir().unwrap(), GatedDisk::default());
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+    let with = |index, operation| {
+        let command =
+            Command::Keyspace(Box::new(Call { origin: Default::default(), token: None, operation }));
+        let mut batch = BatchBuilder::new();
+        batch.push_encoded(&Request { identity: Identity::Anonymous, command }.encode().unwrap()).unwrap();
+        let payload = super::EntryPayload::Normal(super::EncodedBatch(batch.finish(1)));
+        vec![super::Entry { log_id: log_id(1, index), payload }]
+    };
+    let kinds = || {
+        let (bytes, mut at, mut kinds) = (
+            std::fs::read(folder.path().join("log/segment-0000000000000001")).unwrap(),
+            4_096,
+            String::new(),
+        );
+        while bytes[at + 12] != 0 {
+            kinds.push(if bytes[at + 12] == 6 { 'M' } else { 'e' });
+            at += 56 + usize::from(bytes[at]).next_multiple_of(8);
+        }
+        kinds.trim_start_matches('M').to_owned()
+    };
+    block_on(async {
+        let options = bramah_cell::log::LogOptions { mark_delay: std::time::Duration::ZERO, ..options() };
+        let mut log = open(&shared, &folder.path().join("log"), &options).unwrap();
+        super::append(&mut log, with(0, Operation::Revoke(1))).await.unwrap();
+        disk.gate.wait_until(|_| kinds() == "eM");
+        for index in 1..=5 {
+            super::append(&mut log, with(index, Operation::Renew(1))).await.unwrap();
+            std::thread::sleep(std::time::Duration::from_millis(2));
+        }
+        log.close().await;
+    });
+    assert_eq!(kinds(), "eMeeeeeM");
+}
