@@ -9,6 +9,9 @@ use std::process::Command;
 use crate::cli::TiedArgs;
 use crate::output::{Exit, Failure};
 
+/// Helpers have this variable at 0. Otherwise their allocator clears huge pages, which is a quarter of their CPU time.
+pub(crate) const ARENA_SIZE: &str = "MIMALLOC_ARENA_RESERVE";
+
 /// Runs the command, and returns only if that fails.
 pub fn run(args: &TiedArgs) -> Result<(), Failure> {
     // The setting survives exec (prctl(2), PR_SET_PDEATHSIG), unless the command changes its user, as sudo
@@ -20,7 +23,7 @@ pub fn run(args: &TiedArgs) -> Result<(), Failure> {
     let Some(environment) = args.line.as_deref().map_or(Some(Vec::new()), await_start) else {
         return Err(Failure { exit: Exit::OfCommand(1), ..Failure::refused("") });
     };
-    let error = Command::new(program).args(arguments).envs(environment).exec();
+    let error = Command::new(program).args(arguments).env_remove(ARENA_SIZE).envs(environment).exec();
     Err(Failure::usage(format!("cannot run {}: {error}", program.display())))
 }
 

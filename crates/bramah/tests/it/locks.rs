@@ -104,6 +104,7 @@ fn a_command_runs_under_a_lock_as_it_would_alone() {
     let run = |script: &str| cell.run(&["lock", "/l", "--", "sh", "-c", script, "sh", "a b", "--", "-x"]);
     let output = run("printf '%s|' \"$@\"; echo $BRAMAH_LOCK; exit 7");
     assert_eq!((stdout(&output).as_str(), output.status.code()), ("a b|--|-x|/l\n", Some(7)));
+    assert!(!stdout(&run("env")).contains("MIMALLOC_ARENA"), "the setting of the helpers has leaked");
     assert_eq!(run("kill -15 $$").status.code(), Some(128 + 15));
     // Whoever ties itself to a process that is gone does not begin.
     assert_fails(&cell.run(&["lock", "/l", "--", "/no/such/program"]), 2, &["cannot run /no/such/program"]);
