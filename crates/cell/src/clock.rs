@@ -3,6 +3,7 @@
 //! early.
 
 pub(crate) mod retries;
+pub(crate) mod ticks;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -70,6 +70,11 @@ pub async fn until_state(cell: &Cell, condition: impl Fn(&State) -> bool) {
     }
 }
 
+/// Waits for at most `period`, until other periodic checks of the replica are due too.
+pub fn next_tick(cell: &Cell, period: Duration) -> tokio::time::Sleep {
+    cell.as_replica().ticks.next(period)
+}
+
 /// The same as [`Cell::submit`], with the replies and failures that the released types lack.
 pub fn submit(cell: &Cell, requests: Requests, deadline: Instant, respond: Respond) {
     cell.as_replica().intake.submit(requests.submission_to(deadline, respond));

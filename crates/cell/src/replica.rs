@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use crate::clock::ticks::Ticks;
 use crate::clock::{CellTime, LastTime};
 use crate::config::{CellConfig, World};
 use crate::consensus::{Members, ReplicaId};
@@ -64,6 +65,7 @@ pub(crate) struct Replica {
     pub(crate) replace_after: Mutex<Duration>,
     /// The policy's latest decision about spares.
     pub(crate) outlook: Mutex<Outlook>,
+    pub(crate) ticks: Ticks,
 }
 
 /// Who this replica is, and what it knows.

@@ -12,7 +12,7 @@ use openraft::ServerState;
 use openraft::errors::Fatal;
 use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use crate::consensus::TypeConfig;
 use crate::policy::{
@@ -212,6 +212,6 @@ async fn measure_free_space(replica: &Replica) {
             let state_bytes = replica.machine.read(State::memory_bytes);
             replica.log.limit_to(most_log_bytes(size, replica.machine.snapshot_bytes(), state_bytes));
         }
-        sleep(crate::peers::PROBE_INTERVAL).await;
+        replica.ticks.next(crate::peers::PROBE_INTERVAL).await;
     }
 }

@@ -37,14 +37,16 @@ impl Etcd {
             None => None,
         };
         let identity = of_cell.map_or_else(|| identify(None), Ok);
-        let asks = |name| headers.get(name).is_some_and(|value| value == "true");
+        let asks = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
+            value == "true" && matches!(name.as_str(), "hasleader" | "grpc-metadata-hasleader")
+        };
         Ok(Caller {
             identity: identity.map_err(|failure| Status::new(Code::Unauthenticated, failure.message))?,
             token,
             address: Some(connection.remote),
             memory: connection.memory.clone(),
             is_at_etcd_port: connection.entrance == Entrance::Etcd,
-            needs_leader: asks("hasleader") || asks("grpc-metadata-hasleader"),
+            needs_leader: headers.iter().any(asks),
         })
     }
 

@@ -10,6 +10,7 @@ use bramah_machine::keyspace::Error;
 use bramah_server_front::admission::{Revocable, SLOW_CLIENT_LIMIT};
 use bramah_server_front::etcd::unread;
 use bytes::Bytes;
+use futures_util::future::poll_immediate;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use http_body::Body as _;
@@ -80,7 +81,11 @@ impl Requests {
     }
 
     async fn first(&mut self) -> Result<Bytes, Status> {
-        let request = tokio::time::timeout(SLOW_CLIENT_LIMIT, self.next()).await;
+        // It has usually arrived with the headers, and needs no timer.
+        let request = match poll_immediate(self.next()).await {
+            Some(request) => Ok(request),
+            None => Box::pin(tokio::time::timeout(SLOW_CLIENT_LIMIT, self.next())).await,
+        };
         let request = request
             .map_err(|_| Status::of(Code::DeadlineExceeded, "the request did not arrive within 30 s"))?;
         request.unwrap_or(Err(Status::of(Code::Internal, "grpc: the call has no request")))

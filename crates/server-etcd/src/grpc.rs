@@ -3,12 +3,15 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 
 use bramah_etcd::{Method, Status};
 use bramah_server_front::connection::Connection;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt, stream};
 use http::header::CONTENT_TYPE;
+use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body::Frame;
 use http_body_util::StreamBody;
@@ -17,22 +20,32 @@ use tonic::body::Body;
 use crate::exchange::{Answer, Requests};
 use crate::service::Etcd;
 
-/// Answers one call.
-pub(crate) async fn serve(
+const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+const STATUS: HeaderName = HeaderName::from_static("grpc-status");
+const OK: HeaderValue = HeaderValue::from_static("0");
+
+/// Answers one call. The future keeps only what it needs of the request, because it is copied into its box.
+pub(crate) fn serve(
     etcd: Arc<Etcd>,
     method: Method,
     request: Request<Body>,
     connection: Connection,
-) -> Response<Body> {
+) -> BoxFuture<'static, Response<Body>> {
     etcd.front.observer.note_grpc_call(Some(connection.remote));
-    let (head, body) = request.into_parts();
-    let requests = Requests::arriving(method, body, etcd.options.max_request_bytes);
-    let answer = etcd.call(method, &head.headers, &connection, requests).await;
+    let (Parts { headers, .. }, body) = request.into_parts();
+    Box::pin(async move {
+        let requests = Requests::arriving(method, body, etcd.options.max_request_bytes);
+        let answer = etcd.call(method, &headers, &connection, requests).await;
+        response(answer, headers)
+    })
+}
+
+/// Reuses the `headers` of the request, which have the room already.
+fn response(answer: Result<Answer, Status>, mut headers: HeaderMap) -> Response<Body> {
+    headers.clear();
+    headers.insert(CONTENT_TYPE, GRPC);
     let mut response = Response::new(Body::empty());
-    // The map of the request has the room already.
-    *response.headers_mut() = head.headers;
-    response.headers_mut().clear();
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    *response.headers_mut() = headers;
     match answer {
         Ok(Answer::One(only)) => *response.body_mut() = with_status(stream::iter([Ok(only)])),
         Ok(Answer::Pieces(pieces)) => *response.body_mut() = with_status(pieces),
@@ -43,21 +56,25 @@ pub(crate) async fn serve(
 
 /// The responses, followed by the status of the call.
 fn with_status(pieces: impl Stream<Item = Result<Bytes, Status>> + Send + Unpin + 'static) -> Body {
-    let frames = stream::unfold(Some(pieces), |pieces| async move {
-        let mut pieces = pieces?;
-        Some(match pieces.next().await {
-            Some(Ok(piece)) => (Frame::data(piece), Some(pieces)),
-            end => (Frame::trailers(trailers(end.and_then(Result::err))), None),
-        })
-    });
-    Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>).fuse()))
+    let mut rest = Some(pieces);
+    Body::new(StreamBody::new(stream::poll_fn(move |context| {
+        let Some(pieces) = &mut rest else { return Poll::Ready(None) };
+        let frame = match ready!(pieces.poll_next_unpin(context)) {
+            Some(Ok(piece)) => Frame::data(piece),
+            end => {
+                rest = None;
+                Frame::trailers(trailers(end.and_then(Result::err)))
+            }
+        };
+        Poll::Ready(Some(Ok::<_, Infallible>(frame)))
+    })))
 }
 
 fn trailers(failure: Option<Status>) -> HeaderMap {
     let mut trailers = HeaderMap::new();
     match failure {
         Some(status) => status.add_to(&mut trailers),
-        None => drop(trailers.insert(HeaderName::from_static("grpc-status"), HeaderValue::from_static("0"))),
+        None => drop(trailers.insert(STATUS, OK)),
     }
     trailers
 }

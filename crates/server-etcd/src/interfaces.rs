@@ -27,7 +27,7 @@ impl Protocol for EtcdFront {
 
     fn serve(&self, request: Request<Body>, connection: Connection) -> BoxFuture<'static, Response> {
         let method = Method::at(request.uri().path()).expect("the request was recognised");
-        Box::pin(grpc::serve(Arc::clone(&self.0), method, request, connection))
+        grpc::serve(Arc::clone(&self.0), method, request, connection)
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use bramah_cell::internal::next_tick;
 use bramah_server_front::LOOK_EVERY;
 use bramah_server_front::calls::Front;
 use bramah_server_front::dialer::Dialer;
 use bramah_server_front::overview::Overview;
-use tokio::time::sleep;
 
 use crate::interfaces::EtcdFront;
 use crate::moving::carry_out_move;
@@ -43,13 +43,13 @@ impl Etcd {
         let cell = front.cell.clone();
         let feed = cell.follow_keyspace().expect("a replica starts its fronts once");
         let etcd = Arc::new(Etcd::new(front, overview, options, tls, dialer, feed.sender()));
-        let writer = Arc::clone(&etcd.writer);
+        let (writer, ticking) = (Arc::clone(&etcd.writer), cell.clone());
         tokio::spawn(cell.supervise("watches of the keyspace", Arc::clone(&etcd).follow(feed)));
         tokio::spawn(cell.supervise("calls of the keyspace", Arc::clone(&writer).submit_calls()));
         tokio::spawn(cell.supervise("catching up in the keyspace", Arc::clone(&etcd).catch_up()));
         tokio::spawn(cell.supervise("deadlines in the keyspace", async move {
             loop {
-                sleep(LOOK_EVERY).await;
+                next_tick(&ticking, LOOK_EVERY).await;
                 writer.deliver_late_renewals();
                 writer.expire();
             }

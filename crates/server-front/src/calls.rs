@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bramah_cell::internal::next_tick;
 use bramah_cell::{Cell, Outage};
 use bramah_machine::{Conditions, Request, SessionId};
 use bramah_wire::v1;
@@ -100,7 +101,7 @@ impl Front {
     /// Sets [`Front::has_map`] once the cell has one.
     pub async fn notice_map(self: Arc<Self>) {
         while self.cell.read(|state| state.cell_map().name.is_empty()) {
-            tokio::time::sleep(LOOK_EVERY).await;
+            next_tick(&self.cell, LOOK_EVERY).await;
         }
         self.has_map.store(true, Ordering::Relaxed);
     }

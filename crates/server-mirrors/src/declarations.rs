@@ -40,7 +40,7 @@ impl Mirrors {
             let listed = map.cells.iter().map(|cell| cell.name.clone());
             listed.filter(|cell| self.front.cell.read(|state| state.holdings_of(cell).is_some())).collect()
         };
-        crate::keep_tasks(sources, |cell| Arc::clone(self).declare_to(cell)).await;
+        crate::keep_tasks(&self.front.cell, sources, |cell| Arc::clone(self).declare_to(cell)).await;
     }
 
     async fn declare_to(self: Arc<Self>, cell: String) {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bramah_cell::internal::{Backoff, DUTY_LIMIT, Reminder, lift_fence};
+use bramah_cell::internal::{Backoff, DUTY_LIMIT, Reminder, lift_fence, next_tick};
 use bramah_machine::{CellMap, KnownCell, MAP_PATH, State};
 use bramah_server_front::LOOK_EVERY;
 use bramah_server_front::translate::{invalid, propose_failure, unavailable};
@@ -15,7 +15,7 @@ use bramah_wire::v1::operation::Operation;
 use bramah_wire::v1::outcome::Outcome;
 use bramah_wire::v1::{self, CallRequest, Failure};
 use futures_util::future::try_join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::Mirrors;
 use crate::asking::ask_any;
@@ -32,7 +32,7 @@ impl Mirrors {
         loop {
             if !cell.read(State::is_fenced) {
                 backoff.reset();
-                sleep(LOOK_EVERY).await;
+                next_tick(cell, LOOK_EVERY).await;
             } else if let Err(Failure { message, .. }) = self.lift_if_unclaimed().await {
                 if reminder.is_due() {
                     tracing::warn!("this restored cell is read-only until `bramah cell resume`: {message}");

@@ -73,7 +73,7 @@ impl Mirrors {
             let (mirrors, turn) = (Arc::clone(self), usize::from(id as u8));
             Updater { mirrors, id, turn, last_step: Instant::now(), reminder: Reminder::default() }.run()
         };
-        crate::keep_tasks(wanted, update).await;
+        crate::keep_tasks(&self.front.cell, wanted, update).await;
     }
 }
 

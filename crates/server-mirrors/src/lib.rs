@@ -28,6 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bramah_cell::Requests;
+use bramah_cell::internal::next_tick;
 use bramah_machine::Request;
 use bramah_machine::internal::Reply;
 use bramah_machine::mirror::MirrorCommand;
@@ -38,7 +39,7 @@ use bramah_server_front::{LOOK_EVERY, translate};
 use bramah_wire::v1::Failure;
 use bramah_wire::v1::failure::Code;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 pub use protocol::MirrorFront;
@@ -101,6 +102,7 @@ impl Mirrors {
 
 /// Keeps one task running for each key that is wanted. Dropping this ends them.
 async fn keep_tasks<K: Ord + Clone, F: Future<Output = ()> + Send + 'static>(
+    cell: &bramah_cell::Cell,
     wanted: impl Fn() -> Vec<K>,
     task: impl Fn(K) -> F,
 ) {
@@ -111,6 +113,6 @@ async fn keep_tasks<K: Ord + Clone, F: Future<Output = ()> + Send + 'static>(
         for key in wanted {
             running.entry(key.clone()).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(task(key))));
         }
-        sleep(LOOK_EVERY).await;
+        next_tick(cell, LOOK_EVERY).await;
     }
 }

@@ -56,6 +56,8 @@ impl Protocols {
         settings.http1().timer(TokioTimer::new()).max_buf_size(HTTP1_BUFFER_BYTES);
         settings
             .http2()
+            // gRPC has no use for it, and `Services` adds it to other responses.
+            .auto_date_header(false)
             .timer(TokioTimer::new())
             // Without this, a client whose host vanished would keep its connection for ever.
             .keep_alive_interval(KEEP_ALIVE)

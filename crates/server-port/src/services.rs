@@ -4,15 +4,17 @@ use std::convert::Infallible;
 use std::future::ready;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use bramah_server_front::admission::{Brake, NoMemory};
 use bramah_server_front::calls::Front;
 use bramah_server_front::connection::{Connection, SessionBegan};
 use bramah_server_front::expected_cell;
 use bramah_server_front::protocol::{Flow, Protocol, Response, is_grpc};
-use futures_util::future::{BoxFuture, Either};
+use futures_util::future::BoxFuture;
+use http::header::DATE;
 use http::request::Parts;
-use http::{HeaderMap, Request, StatusCode};
+use http::{HeaderMap, Request, StatusCode, Version};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tonic::body::Body;
@@ -32,24 +34,26 @@ pub(crate) struct Services {
 }
 
 impl Services {
+    /// The future is boxed, because hyper copies it several times, and keeps its room for as long as the response lasts.
     pub(crate) fn call(
         &self,
         request: Request<Incoming>,
         mut connection: Connection,
         unread: &Arc<Unread>,
-    ) -> impl Future<Output = Result<Response, Infallible>> + use<> {
+    ) -> BoxFuture<'static, Result<Response, Infallible>> {
         let (head, body) = request.into_parts();
         let recognised =
             self.protocols.iter().find_map(|it| it.recognise(&head).map(|flow| (Arc::clone(it), flow)));
         let Some((protocol, Flow { is_stream, gives_way })) = recognised else {
             let mut unknown = Response::default();
             *unknown.status_mut() = StatusCode::NOT_FOUND;
-            return Either::Left(ready(Ok(unknown)));
+            return Box::pin(ready(Ok(unknown)));
         };
         if let Some(client) = self.forwarded_for(&head.headers, connection.remote.ip()) {
             connection.remote.set_ip(client);
         }
         let (is_grpc, memory) = (is_grpc(&head), connection.memory.clone());
+        let lacks_date = !is_grpc && head.version == Version::HTTP_2;
         let brake =
             Brake::new(memory.clone(), gives_way.then(|| Arc::clone(&self.front.admission.congestion)));
         let mut call = if is_stream { memory.lasting_charge() } else { memory.empty_charge() };
@@ -63,11 +67,14 @@ impl Services {
             let body = Body::new(MeteredRequest { body, metering, unread: unread.open_body(is_stream) });
             (call, body_charge, self.route(&*protocol, Request::from_parts(head, body), connection, is_grpc))
         });
-        Either::Right(async move {
+        Box::pin(async move {
             let Ok((mut call, _body_charge, answering)) = charges else {
                 return Ok(protocol.no_memory(false));
             };
-            let (head, body) = answering.await.into_parts();
+            let (mut head, body) = answering.await.into_parts();
+            if lacks_date && let Ok(now) = httpdate::fmt_http_date(SystemTime::now()).try_into() {
+                head.headers.insert(DATE, now);
+            }
             if head.extensions.get::<SessionBegan>().is_some() {
                 call.shrink(usize::MAX);
             }

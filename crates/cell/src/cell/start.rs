@@ -299,6 +299,7 @@ async fn build(
         folder_trouble: Mutex::default(),
         replace_after: Mutex::new(REPLACE_AFTER),
         outlook: Mutex::default(),
+        ticks: crate::clock::ticks::Ticks::begin(),
     });
     let (caches, incoming, outgoing) = CacheLinks::new(replica.id());
     let cell = services(&replica, Participation::new(entrance, experienced), peer_address, caches);

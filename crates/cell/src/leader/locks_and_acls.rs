@@ -49,7 +49,7 @@ async fn watch_lock_delays(replica: &Replica, term: u64) {
         log_embargoes(&mut logged, replica.machine.read(notices));
         let (end_ms, said_ms) = replica.machine.read(|state| (state.next_lock_delay_ms(), state.time_ms()));
         let Some(end_ms) = end_ms else {
-            tokio::time::sleep(TICK).await;
+            replica.ticks.next(TICK).await;
             continue;
         };
         let now_ms = replica.time_ms(term);

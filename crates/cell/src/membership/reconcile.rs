@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::change::ChangeError;
 use super::copied_folder::stand_aside_for_original;
@@ -47,7 +47,7 @@ async fn follow_members(replica: &Arc<Replica>, participation: &Participation) {
     let mut lonely_since = None;
     loop {
         replica.publish_members();
-        if let Ok(Err(_)) = timeout(TICK, metrics.changed()).await {
+        if let Ok(Err(_)) = timeout_at(replica.ticks.next(TICK).deadline(), metrics.changed()).await {
             return;
         }
         if replica.leadership.borrow().leader.is_some() {

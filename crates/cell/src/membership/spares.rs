@@ -8,7 +8,7 @@ use bramah_machine::State;
 use bramah_machine::internal::{
     EMBARGO_VERSION, LAPSE_VERSION, NoteMembers, Replacement, SetSpare, Standby, roster, standbys,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::change::{Change, ChangeError};
 use super::folders::record_folders;
@@ -29,7 +29,7 @@ pub(crate) async fn use_spares(replica: Arc<Replica>, reconfiguration: Arc<Recon
     let deciding = async {
         let mut absences = Absences::default();
         loop {
-            sleep(CHECK_INTERVAL).await;
+            replica.ticks.next(CHECK_INTERVAL).await;
             *replica.outlook.lock() =
                 absences.decide(&replica.elections.vitals.view(), &reserve(replica, reconfiguration));
         }
@@ -37,7 +37,7 @@ pub(crate) async fn use_spares(replica: Arc<Replica>, reconfiguration: Arc<Recon
     let acting = while_leading(replica.leadership.clone(), |_| async {
         let mut reminder = Reminder::default();
         loop {
-            sleep(CHECK_INTERVAL).await;
+            replica.ticks.next(CHECK_INTERVAL).await;
             let view = replica.elections.vitals.view();
             record_folders(replica, &view);
             end_roles(replica, reconfiguration, &view);

@@ -75,8 +75,8 @@ impl RoundTrips {
     }
 
     fn within(&self, age: Duration) -> impl Iterator<Item = &Period> {
-        let now = Instant::now();
-        self.periods.iter().filter(move |(began, _)| now - *began < age).map(|(_, period)| period)
+        let since = Instant::now().checked_sub(age);
+        self.periods.iter().rev().take_while(move |(began, _)| Some(*began) > since).map(|(_, period)| period)
     }
 
     /// The mean of the recent round trips.

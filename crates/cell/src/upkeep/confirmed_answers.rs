@@ -70,7 +70,7 @@ impl Confirmations {
 /// Runs for as long as it is polled.
 pub(crate) async fn forget_confirmed_answers(replica: Arc<Replica>, confirmations: Arc<Confirmations>) {
     loop {
-        tokio::time::sleep(TICK).await;
+        replica.ticks.next(TICK).await;
         let noted = Arc::clone(&confirmations);
         let Ok(commands) = replica.read_long(move |state| noted.commands(state)).await else { continue };
         for command in commands {

@@ -57,7 +57,7 @@ async fn watch_files(replica: &Arc<Replica>, participation: &Participation) {
     // The first finding of a repair that is under way.
     let (mut finding, mut lost_identity): (Option<String>, _) = (None, false);
     loop {
-        sleep(LOOK_EVERY).await;
+        replica.ticks.next(LOOK_EVERY).await;
         if blocking(replica, |replica| replica.folder.is_displaced()).await == Some(true) {
             let finding = format!(
                 "{} was mounted over, unmounted or exchanged while the replica ran",

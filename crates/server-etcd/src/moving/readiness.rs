@@ -4,14 +4,14 @@
 
 use std::time::Duration;
 
-use bramah_cell::internal::until_state;
+use bramah_cell::internal::{next_tick, until_state};
 use bramah_etcd::methods::LEASE_KEEP_ALIVE;
 use bramah_etcd::moving::{Login, is_denial};
 use bramah_etcd::{Status, pb};
 use bramah_machine::State;
 use bramah_machine::internal::moving::{Link, Phase};
 use bramah_server_front::LOOK_EVERY;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::record::{PATIENCE, explained};
 use super::yielding::Yielding;
@@ -42,7 +42,7 @@ impl Etcd {
                 self.warn_of(None);
                 yielding.end(self);
                 // Without a move, no entry should wake this task.
-                sleep(LOOK_EVERY).await;
+                next_tick(&self.front.cell, LOOK_EVERY).await;
                 continue;
             };
             let has_changed = |state: &State| {

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_cell::internal::{Backoff, until_state, while_leading};
+use bramah_cell::internal::{Backoff, next_tick, until_state, while_leading};
 use bramah_etcd::Status;
 use bramah_etcd::moving::{Standing, fence, is_prepared, standing};
 use bramah_machine::State;
@@ -28,7 +28,7 @@ pub(crate) async fn carry_out_move(etcd: Arc<Etcd>) {
         loop {
             let is_stale = etcd.link().is_some_and(|link| link.is_stale());
             etcd.linked.is_stale.send_if_modified(|known| std::mem::replace(known, is_stale) != is_stale);
-            sleep(LOOK_EVERY).await;
+            next_tick(cell, LOOK_EVERY).await;
         }
     };
     tokio::join!(biased; watch_copy, etcd.stay_connected(), while_leading(cell.leadership(), |_| etcd.lead_move()));
@@ -40,7 +40,7 @@ impl Etcd {
         loop {
             // Without a move, no entry should wake this task.
             while self.link().is_none() {
-                sleep(LOOK_EVERY).await;
+                next_tick(&self.front.cell, LOOK_EVERY).await;
             }
             // Reads must know of a restart too.
             let _ = self.pass_entry().await;

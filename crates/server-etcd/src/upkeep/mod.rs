@@ -7,7 +7,7 @@ mod leases;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_cell::internal::while_leading;
+use bramah_cell::internal::{next_tick, while_leading};
 use bramah_machine::keyspace::Operation;
 use bramah_server_front::LOOK_EVERY;
 use bramah_server_front::warnings::room::HISTORY;
@@ -39,7 +39,7 @@ async fn note_ages(etcd: &Etcd, retention: &Mutex<Retention>) {
         let is_behind = !etcd.has_caught_up() || front.outage().is_some_and(|outage| outage.is_stall());
         let warning = retention.lock().follow(&front.cell.view(), is_behind, Instant::now());
         front.sources.warnings.room.note(HISTORY, warning);
-        sleep(LOOK_EVERY).await;
+        next_tick(&etcd.front.cell, LOOK_EVERY).await;
     }
 }
 
@@ -70,6 +70,6 @@ async fn take_step(etcd: &Arc<Etcd>, step: Option<Operation>) {
         sleep(Duration::from_millis(1)).await;
         etcd.front.admission.congestion.wait(MAX_STEP_PAUSE).await;
     } else {
-        sleep(LOOK_EVERY).await;
+        next_tick(&etcd.front.cell, LOOK_EVERY).await;
     }
 }

@@ -13,7 +13,7 @@ use bramah_cell::WallClock;
 use bramah_machine::{Conditions, HISTORY_VERSION, Path, Principal, State};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, HeaderName};
 use http::{HeaderMap, HeaderValue};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -260,8 +260,13 @@ pub fn http_token(headers: &HeaderMap) -> Result<Option<&str>, v1::Failure> {
 
 /// The token of a call in etcd's protocol, whose clients have several ways to send one.
 pub fn etcd_token(headers: &HeaderMap) -> Option<&str> {
-    let names = ["token", "grpc-metadata-token", "authorization", "grpc-metadata-authorization"];
-    let mut shown = names.into_iter().filter_map(|name| headers.get(name)?.to_str().ok());
+    static NAMES: [HeaderName; 4] = [
+        HeaderName::from_static("token"),
+        HeaderName::from_static("grpc-metadata-token"),
+        AUTHORIZATION,
+        HeaderName::from_static("grpc-metadata-authorization"),
+    ];
+    let mut shown = NAMES.iter().filter_map(|name| headers.get(name)?.to_str().ok());
     let token = shown.find(|text| !text.starts_with("Basic "))?.trim_start_matches("Bearer ").trim();
     (!token.is_empty()).then_some(token)
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bramah_cell::internal::{Gauge, MemoryUse};
 use parking_lot::Mutex;
 
-use super::{bytes_in, prompt_allocator, resident_bytes};
+use super::{bytes_in, prompt_allocator, reread, resident_bytes};
 
 /// How often the limits are read again.
 const READ_EVERY: Duration = Duration::from_secs(2);
@@ -30,7 +30,7 @@ pub fn gauge(setting: u64) -> Gauge {
     Arc::new(move || {
         let mut known = known.lock();
         known.take_if(|(read, _)| read.elapsed() >= READ_EVERY);
-        let read = || (Instant::now(), memory_limit_of("/proc/self").unwrap_or(u64::MAX));
+        let read = || (Instant::now(), find("/proc/self", reread).unwrap_or(u64::MAX));
         let (_, hard_limit) = *known.get_or_insert_with(read);
         let memory = MemoryUse { limit: setting.min(hard_limit), hard_limit, resident: resident_bytes() };
         if memory.is_tight() {

@@ -3,25 +3,35 @@
 pub mod memory_limit;
 pub mod panics;
 
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Clock ticks per second in `/proc`, a fixed part of Linux's interface to programs (`USER_HZ`).
-const TICKS_A_SECOND: u64 = 100;
+use parking_lot::Mutex;
+use rustix::time::{ClockId, clock_gettime};
 
-/// CPU time of all threads of this process so far; zero without `/proc`.
+/// CPU time of all threads of this process so far.
 pub(crate) fn cpu_time() -> Duration {
-    let ticks = std::fs::read_to_string("/proc/self/stat").ok().and_then(|stat| {
-        // The name is in parentheses and may contain spaces, so the fields are counted from its end (proc(5):
-        // 14 and 15).
-        let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
-        Some(fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?)
-    });
-    Duration::from_millis(ticks.unwrap_or(0) * 1_000 / TICKS_A_SECOND)
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
-/// Memory that the process uses; zero without `/proc`. `statm` would count pages, whose size differs among arm64 kernels.
+/// Memory that the process uses; zero without `/proc`.
 pub(crate) fn resident_bytes() -> u64 {
-    bytes_in(&std::fs::read_to_string("/proc/self/status").unwrap_or_default(), "VmRSS:").unwrap_or(0)
+    let pages = reread(Path::new("/proc/self/statm")).and_then(|text| text.split(' ').nth(1)?.parse().ok());
+    pages.unwrap_or(0) * rustix::param::page_size() as u64
+}
+
+/// The beginning of one of the kernel's files about this process. The file stays open, so that this is one system call.
+fn reread(path: &Path) -> Option<String> {
+    static OPEN: Mutex<BTreeMap<PathBuf, File>> = Mutex::new(BTreeMap::new());
+    let known = OPEN.lock().remove_entry(path);
+    let (path, file) = known.or_else(|| Some((path.to_owned(), File::open(path).ok()?)))?;
+    let mut text = [0; 8 << 10];
+    let length = file.read_at(&mut text, 0).ok()?;
+    OPEN.lock().insert(path, file);
+    Some(str::from_utf8(&text[..length]).ok()?.to_owned())
 }
 
 /// mimalloc returns free memory to the kernel only while it frees more, which an idle process does not do.
@@ -41,6 +51,16 @@ mod tests {
     fn a_process_has_used_memory() {
         assert!(super::resident_bytes() > 100_000, "a Rust process takes more than this");
         assert_eq!(super::bytes_in("VmHWM:\t  900 kB\nVmRSS:\t  640 kB\n", "VmRSS:"), Some(640 << 10));
+    }
+
+    #[test]
+    fn a_file_is_opened_once_and_read_each_time() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_owned();
+        assert_eq!(super::reread(&path).unwrap(), "");
+        std::fs::write(&path, "later").unwrap();
+        drop(file);
+        assert_eq!(super::reread(&path).unwrap(), "later");
     }
 
     #[test]

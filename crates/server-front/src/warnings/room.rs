@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_cell::internal::MemoryUse;
+use bramah_cell::internal::{MemoryUse, next_tick};
 use bramah_cell::{Cell, Memory};
 use bramah_machine::internal::SetCapacity;
 use bramah_machine::{Path, State};
@@ -74,7 +74,7 @@ impl Room {
                 self.note(MEMORY, cell.read(|state| about_memory(state, memory, limit, resident)));
             }
             self.note(QUOTA, cell.read(about_quota));
-            tokio::time::sleep(tick.clamp(TICK.0, TICK.1)).await;
+            next_tick(&cell, tick.clamp(TICK.0, TICK.1)).await;
         }
     }
 }

@@ -82,7 +82,7 @@ mod tests {
     async fn after_a_call(
         context: &Arc<StreamContext>,
         end: bool,
-    ) -> (Session, mpsc::UnboundedReceiver<Box<Outgoing>>) {
+    ) -> (Session, futures_channel::mpsc::UnboundedReceiver<Box<Outgoing>>) {
         let open = v1::OpenSession { nonce: vec![7; 16].into(), ..v1::OpenSession::default() };
         let open = v1::SessionRequest { open: Some(open), ..v1::SessionRequest::default() };
         let (out, told) = Outbox::new();
@@ -155,7 +155,7 @@ mod tests {
             let outcomes = Ok(bramah_cell::internal::Responses { list: Vec::new(), tried_before: false });
             let (arrival, took) = (front.observer.arrival(), Duration::from_millis(latency_ms));
             completions.after_all(out.clone(), Outgoing::Outcomes(Vec::new(), arrival, took, outcomes));
-            told.recv().await;
+            told.recv().await.unwrap();
             let page =
                 v1::ReadDirectory { path: "/".to_owned(), after: "a".to_owned(), ..Default::default() };
             let operation = v1::Operation { operation: Some(v1::operation::Operation::ReadDirectory(page)) };

@@ -36,7 +36,7 @@ use futures_util::{FutureExt, StreamExt};
 use prost::Message;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::task::{AbortOnDrop, AbortOnDropHandle};
 use tonic::{Response, Status, Streaming};
 
 use self::completion_queue::CompletionQueue;
@@ -104,15 +104,17 @@ pub(crate) async fn serve(
         .ok_or_else(|| Status::invalid_argument("the first message of a session stream must be `open`"))?;
     let (sender, receiver) = Outbox::new();
     let backlog = Arc::new(Backlog::charging(connection.memory.empty_charge()));
-    let head = match begin(context, &connection, identity, &first, sender, &backlog).await {
+    let (head, following) = match begin(context, &connection, identity, &first, sender, &backlog).await {
         Ok((session, head)) => {
-            session.start(first, &head, requests);
-            head
+            let following = session.start(first, &head, requests);
+            (head, following)
         }
-        Err(failure) => v1::SessionReply { ended: Some(failure), ..v1::SessionReply::default() },
+        Err(failure) => (v1::SessionReply { ended: Some(failure), ..v1::SessionReply::default() }, None),
     };
     let began = head.ended.is_none().then_some(SessionBegan);
-    let mut response = Response::new(replies(head, receiver, backlog).boxed());
+    // The tasks end when the client is gone, and this stream is dropped.
+    let replies = replies(head, receiver, backlog).inspect(move |_| _ = &following);
+    let mut response = Response::new(replies.boxed());
     began.and_then(|began| response.extensions_mut().insert(began));
     Ok(response)
 }
@@ -177,7 +179,6 @@ struct Client {
     identity: Identity,
     /// The client, as the observer reports it.
     sender: Arc<Sender>,
-    /// If the client is gone, [`Client::follow_cell`] ends the task of the stream.
     out: Outbox,
     backlog: Arc<Backlog>,
     /// Limits the long reads of this stream.
@@ -229,28 +230,31 @@ struct Writes {
 
 impl Session {
     /// Processes the first message, and the others in a task. That task is much of what an idle session costs, so it keeps
-    /// no second copy of anything.
+    /// no second copy of anything. Dropping the result ends the task.
     fn start(
         mut self,
         first: v1::SessionRequest,
         first_reply: &v1::SessionReply,
         mut requests: Streaming<v1::SessionRequest>,
-    ) {
+    ) -> Option<AbortOnDrop> {
         let cell = &self.client.front.cell;
         let (mut leader, mut members_now) = (NamedLeader::new(cell.clone()), cell.follow_members());
         members_now.mark_unchanged();
         self.client.send_changes_since(first_reply, leader.current());
         if let Err(why) = self.admit_message(&first) {
-            return self.client.out.send(Outgoing::Ended(why));
+            self.client.out.send(Outgoing::Ended(why));
+            return None;
         }
         let ends_at_once = self.process(first);
         let following = Arc::clone(&self.client).follow_cell(leader, members_now);
         let following = AbortOnDropHandle::new(tokio::spawn(following));
+        let guard = AbortOnDrop::new(following.abort_handle());
         tokio::spawn(async move {
             if ends_at_once || self.run(&mut requests, following).await {
                 Box::pin(self.client.finish()).await;
             }
         });
+        Some(guard)
     }
 
     /// Serves the stream until one side ends it. Returns whether the client wants to end the session.
@@ -333,7 +337,7 @@ impl Session {
 }
 
 impl Client {
-    /// Tells the client of new leaders and members and of a revocation, until it is gone, its proof ends or the replica stops. This is a task
+    /// Tells the client of new leaders and members and of a revocation, until its proof ends or the replica stops. This is a task
     /// of its own, because all streams wait in the same lists for these, and each KeepAlive would otherwise rearrange them.
     async fn follow_cell(self: Arc<Self>, mut leader: NamedLeader, mut listed: watch::Receiver<Members>) {
         let mut ended = std::pin::pin!(self.front.authenticator.until_ended(&self.identity));
@@ -346,7 +350,6 @@ impl Client {
                 // The session goes on if the client comes back with a new proof.
                 _ = &mut ended => return,
                 () = self.front.stopped() => return,
-                () = self.out.closed() => return,
             }
         }
     }

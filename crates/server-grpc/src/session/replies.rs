@@ -14,10 +14,11 @@ use bramah_server_front::calls::Front;
 use bramah_server_front::metrics::Arrival;
 use bramah_server_front::translate::{self, Caller, Read};
 use bramah_wire::v1;
-use futures_util::Stream;
+use futures_channel::mpsc;
+use futures_util::{Stream, StreamExt};
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 use super::Call;
@@ -57,23 +58,19 @@ pub(super) enum Outgoing {
 pub(super) struct Outbox(mpsc::UnboundedSender<Box<Outgoing>>);
 
 impl Outbox {
-    /// The messages are boxed, because a channel has room for 32 from the start, and most streams are idle.
+    /// Most streams are idle. Unlike tokio's, this channel takes hardly any memory while it is empty.
     pub(super) fn new() -> (Outbox, mpsc::UnboundedReceiver<Box<Outgoing>>) {
-        let (sender, receiver) = mpsc::unbounded_channel();
+        let (sender, receiver) = mpsc::unbounded();
         (Outbox(sender), receiver)
     }
 
     /// Does nothing if the client is gone.
     pub(super) fn send(&self, out: Outgoing) {
-        let _ = self.0.send(Box::new(out));
+        let _ = self.0.unbounded_send(Box::new(out));
     }
 
     pub(super) fn is_closed(&self) -> bool {
         self.0.is_closed()
-    }
-
-    pub(super) async fn closed(&self) {
-        self.0.closed().await;
     }
 }
 
@@ -157,8 +154,7 @@ pub(super) fn replies(
     backlog: Arc<Backlog>,
 ) -> impl Stream<Item = Result<v1::SessionReply, Status>> + Send {
     let mut head = Some(Box::new(head));
-    let (mut gathered, mut over) = (Vec::new(), false);
-    let mut packer = Packer::default();
+    let (mut packer, mut over) = (Packer::default(), false);
     futures_util::stream::poll_fn(move |cx| {
         if let Some(head) = head.take() {
             over = head.ended.is_some();
@@ -166,14 +162,15 @@ pub(super) fn replies(
         }
         while !over {
             // This also runs while there is something to pack, because a lease must not wait for answers.
-            match receiver.poll_recv_many(cx, &mut gathered, 256) {
-                Poll::Ready(0) if packer.is_empty() => return Poll::Ready(None),
-                Poll::Pending if packer.is_empty() => {
-                    // An idle stream keeps no buffers.
-                    (gathered, packer.answers, packer.leases, packer.notifications) = Default::default();
-                    return Poll::Pending;
-                }
-                _ => gathered.drain(..).for_each(|out| packer.put(*out)),
+            let mut next = receiver.poll_next_unpin(cx);
+            if !matches!(next, Poll::Ready(Some(_))) && packer.is_empty() {
+                // An idle stream keeps no buffers.
+                (packer.answers, packer.leases, packer.notifications) = Default::default();
+                return next.map(|_| None);
+            }
+            while let Poll::Ready(Some(out)) = next {
+                packer.put(*out);
+                next = receiver.poll_next_unpin(cx);
             }
             if let Some(reply) = packer.pack(&backlog) {
                 over = reply.ended.is_some();
