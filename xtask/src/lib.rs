@@ -80,7 +80,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --seconds S  duration of each measurement (10; with --quick 5)
                          --turns N    number of turns of each system (3); the results are medians
                          --kills N    for `failover` and `silent_leader`: how many leaders fail in each system (9)
-                         --record     put the results into docs/figures.json, and from there into the README and the manual
+                         --baseline PATH  let another `bramah` take turns too, and compare with it
                          --json       print one JSON object on one line at the end
   bench --peer etcd --suite cache  cached reads, and writes to a file that up to 1,000 clients cache
                          --seconds S  duration of each measurement (4)
@@ -125,6 +125,10 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --seconds S  duration of each load (4)
                          --turns N    number of turns of each variant (3); the results are medians
                          --json       print one JSON object on one line at the end
+  bench --suite footprint  memory, idle system calls, disk bytes of keep-alives, and queued lock commands; also --peer etcd and --json
+  bench --suite bulk   the latency of small writes after loading 1.5 GB, and while a follower is replaced; also --json
+  bench --suite instructions  count the instructions of all replicas with callgrind; also --only KEY, --seconds S (10) and --json
+  bench … --record     put the results into docs/figures.json, and from there into the README and the manual
   bench … --program PATH  measure an existing program, instead of building one with the profile `measure`
   bench … --release    measure a release build, which takes much longer to build; --record implies this
   package deb          build the Debian package with the program, its unit, settings, manual and completions

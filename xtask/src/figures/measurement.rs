@@ -45,7 +45,7 @@ impl Measurement {
 }
 
 /// Three digits, with separators. Runs differ by far more than that.
-fn rounded(value: f64) -> String {
+pub(super) fn rounded(value: f64) -> String {
     let step = 10f64.powi((value.log10().floor() as i32 - 2).max(0));
     let mut text = format!("{:.0}", (value / step).round() * step);
     for place in (1..text.len()).rev().skip(2).step_by(3) {

@@ -10,8 +10,8 @@ use xtask::processes;
 
 use super::cell::{Cell, REPLICAS};
 
-/// Additional time for a run, because 10,000 files are written before the first one.
-const PREPARE_WITHIN: Duration = Duration::from_secs(120);
+/// Additional time for a run, because all files are written before the first one.
+pub(super) const PREPARE_WITHIN: Duration = Duration::from_secs(600);
 
 /// How many files are written and read, and their size.
 pub(super) const KEYS: &str = "10000";
@@ -25,6 +25,7 @@ pub(super) struct Load {
     pub(super) clients: u32,
     /// How many files are used.
     pub(super) keys: &'static str,
+    pub(super) value_bytes: &'static str,
     pub(super) route: Route,
     /// Whether Bramah gets etcd's protocol instead of its own.
     pub(super) as_etcd: bool,
@@ -65,6 +66,7 @@ const fn load(key: &'static str, workload: &'static str, clients: u32, quick: bo
         workload,
         clients,
         keys: KEYS,
+        value_bytes: VALUE_BYTES,
         route: Route::Spread,
         as_etcd: false,
         suite: Suite::Files,
@@ -201,6 +203,18 @@ pub(super) fn run(
     load: Load,
     times: Times,
 ) -> Result<Value> {
+    let mut command = command(rate, generator, cell, load, times)?;
+    command.args(["--server-pids", &cell.pids()]);
+    report_of(command, cell, load, times)
+}
+
+pub(super) fn command(
+    rate: Option<f64>,
+    generator: &Path,
+    cell: &Cell<'_>,
+    load: Load,
+    times: Times,
+) -> Result<Command> {
     let mut command = Command::new(generator);
     let protocol = if load.as_etcd { "etcd" } else { cell.name() };
     let (addresses, route) = match load.route {
@@ -210,13 +224,18 @@ pub(super) fn run(
     };
     command
         .args(["bench", "--json", "--protocol", protocol, "--workload", load.workload])
-        .args(["--addresses", &addresses, "--server-pids", &cell.pids()])
+        .args(["--addresses", &addresses])
         .args(["--clients", &load.clients.to_string(), "--route", route])
-        .args(["--seconds", &times.seconds.to_string(), "--warmup", &times.warmup.to_string()])
-        .args(["--keys", load.keys, "--value-bytes", VALUE_BYTES, "--counters", "1"])
+        .args([
+            "--seconds",
+            &(times.seconds as f64).max(0.1).to_string(),
+            "--warmup",
+            &times.warmup.to_string(),
+        ])
+        .args(["--keys", load.keys, "--value-bytes", load.value_bytes, "--counters", "1"])
         .args(rate.map(|rate| format!("--rate={rate:.0}")))
         .args(cell.client_flags());
-    report_of(command, cell, load, times)
+    Ok(command)
 }
 
 /// Runs a generator, and parses its last line.

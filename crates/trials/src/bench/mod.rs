@@ -18,17 +18,20 @@ mod costs;
 mod cache;
 mod cells;
 mod sessions;
+mod instructions;
+mod bulk;
+mod footprint;
 mod kubernetes;
 pub(crate) mod soak;
 
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use lexopt::Arg::Long;
 use lexopt::ValueExt;
 use serde_json::json;
@@ -39,10 +42,26 @@ use self::cell::{Cell, System};
 use self::etcd::Etcd;
 use self::failover::Failure;
 use self::load::{ETCD_PACED, LOADS, Load, Suite, Times};
-use self::report::{OURS, PEER, Results};
+use self::report::{BASELINE, OURS, PEER, Results};
 
 /// Pause between two loads, so that the disk finishes the work of the first one.
 const PAUSE: Duration = Duration::from_millis(500);
+
+type Run = fn(lexopt::Parser, Option<&Path>) -> Result<ExitCode>;
+
+/// The benchmarks that have arguments and reports of their own, with the flag that selects each.
+const OTHERS: [(&str, &str, Run); 10] = [
+    ("--peer", proxy::PEER, proxy::run),
+    ("--peer", dns::PEER, dns::run),
+    ("--suite", costs::SUITE, costs::run),
+    ("--suite", cache::SUITE, cache::run),
+    ("--suite", cells::SUITE, cells::run),
+    ("--suite", sessions::SUITE, sessions::run),
+    ("--suite", instructions::SUITE, instructions::run),
+    ("--suite", bulk::SUITE, bulk::run),
+    ("--suite", footprint::SUITE, footprint::run),
+    ("--suite", kubernetes::SUITE, kubernetes::run),
+];
 
 /// The options on the command line.
 #[derive(Debug)]
@@ -54,6 +73,8 @@ struct Plan {
     kills: usize,
     json: bool,
     records: bool,
+    /// Another `bramah`, which takes turns too.
+    baseline: Option<PathBuf>,
 }
 
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
@@ -68,29 +89,13 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     }
     let program = program.as_deref();
     let has = |flag: &str, value: &str| all.windows(2).any(|words| words[0] == flag && words[1] == value);
-    let arguments = lexopt::Parser::from_args(all.clone());
-    if has("--peer", proxy::PEER) {
-        return proxy::run(arguments, program);
+    if let Some((.., run)) = OTHERS.iter().find(|(flag, value, _)| has(flag, value)) {
+        return match program.filter(|_| all.contains(&"--record".into())) {
+            Some(program) => record(&all, program),
+            None => run(lexopt::Parser::from_args(all), program),
+        };
     }
-    if has("--peer", dns::PEER) {
-        return dns::run(arguments, program);
-    }
-    if has("--suite", costs::SUITE) {
-        return costs::run(arguments, program);
-    }
-    if has("--suite", cache::SUITE) {
-        return cache::run(arguments, program);
-    }
-    if has("--suite", cells::SUITE) {
-        return cells::run(arguments, program);
-    }
-    if has("--suite", sessions::SUITE) {
-        return sessions::run(arguments, program);
-    }
-    if has("--suite", kubernetes::SUITE) {
-        return kubernetes::run(arguments, program);
-    }
-    let plan = Plan::read(arguments)?;
+    let plan = Plan::read(lexopt::Parser::from_args(all))?;
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
     let target = workspace::target(&root)?;
@@ -99,10 +104,13 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
 
     let scratch = Scratch::new(&target)?;
     let mut results = Results::default();
-    let systems: [(&'static str, &dyn System); 2] = [(PEER, &etcd), (OURS, &bramah)];
+    let baseline = plan.baseline.as_deref().map(Bramah::at).transpose()?;
+    let mut systems: Vec<(_, &dyn System, _)> =
+        vec![(PEER, &etcd, &bramah.program), (OURS, &bramah, &bramah.program)];
+    systems.extend(baseline.iter().map(|it| (BASELINE, it as _, &it.program)));
     for turn in 1..=plan.turns {
-        for (name, system) in systems {
-            plan.turn(turn, name, system, &bramah.program, &scratch, &mut results)?;
+        for &(name, system, generator) in &systems {
+            plan.turn(turn, name, system, generator, &scratch, &mut results)?;
         }
     }
     println!("{}", results.table());
@@ -121,6 +129,23 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Runs a benchmark in another process, and records what the manual quotes from its report.
+fn record(arguments: &[OsString], program: &Path) -> Result<ExitCode> {
+    let words = Vec::from_iter(
+        arguments.iter().filter_map(|it| it.to_str()).filter(|it| !["--record", "--json"].contains(it)),
+    );
+    figures::record_report(&workspace::root()?, &words.join(" "), || {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg("bench").args(&words).args(["--json", "--program"]).arg(program);
+        let output = command.stderr(Stdio::inherit()).output()?;
+        let text = String::from_utf8(output.stdout)?;
+        print!("{text}");
+        ensure!(output.status.success(), "the benchmark has failed, so nothing was recorded");
+        Ok(serde_json::from_str(text.lines().next_back().unwrap_or_default())?)
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
 /// Removes `--program PATH`, which all measurements accept, and returns the path.
 fn take_program(arguments: &mut Vec<OsString>) -> Result<Option<PathBuf>> {
     let Some(place) = arguments.iter().position(|word| word == "--program") else { return Ok(None) };
@@ -133,7 +158,7 @@ impl Plan {
     fn read(mut arguments: lexopt::Parser) -> Result<Self> {
         let (mut quick, mut json, mut peer, mut suite) = (false, false, None, Suite::Files);
         let (mut only, mut seconds, mut turns, mut kills) = (Vec::new(), None, 3, 9);
-        let mut records = false;
+        let (mut records, mut baseline) = (false, None);
         while let Some(argument) = arguments.next()? {
             match argument {
                 Long("peer") => peer = Some(arguments.value()?.string()?),
@@ -141,6 +166,7 @@ impl Plan {
                 Long("quick") => quick = true,
                 Long("json") => json = true,
                 Long("record") => records = true,
+                Long("baseline") => baseline = Some(arguments.value()?.into()),
                 Long("only") => only.push(arguments.value()?.string()?),
                 Long("seconds") => seconds = Some(arguments.value()?.parse::<u64>()?.clamp(1, 3_600)),
                 Long("turns") => turns = arguments.value()?.parse::<usize>()?.clamp(1, 100),
@@ -168,7 +194,7 @@ impl Plan {
             bail!("{unknown:?} is not a measurement; use one of {}", keys.join(", "));
         }
         let times = Times { seconds: seconds.unwrap_or(if quick { 5 } else { 10 }), warmup: 2 };
-        Ok(Plan { loads, failures, times, turns, kills, json, records })
+        Ok(Plan { loads, failures, times, turns, kills, json, records, baseline })
     }
 
     /// One turn of a system: a new cell for the loads, and one for each kind of failure.
@@ -223,7 +249,8 @@ fn read_suite(name: &str) -> Result<Suite> {
         "lan" => Ok(Suite::Lan),
         _ => {
             bail!(
-                "{name:?} is not a suite; use files, locks, http, go, etcd, lan, kubernetes, cache, cells or sessions"
+                "{name:?} is not a suite; use files, locks, http, go, etcd, lan, kubernetes, cache, cells, sessions, costs, \
+                 footprint, bulk or instructions"
             )
         }
     }

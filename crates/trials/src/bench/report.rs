@@ -8,9 +8,10 @@ use xtask::figures::Measurement;
 use super::failover::Failure;
 use super::load::{ETCD_PACED, ETCD_PUT, LOADS, Measured, UNWATCHED, WATCHED, median};
 
-/// The names of the two systems, in the order of their turns.
+/// The names of the systems, in the order of their turns.
 pub(super) const PEER: &str = "etcd";
 pub(super) const OURS: &str = "bramah";
+pub(super) const BASELINE: &str = "baseline";
 
 /// All measured values of each turn.
 #[derive(Debug, Default)]
@@ -98,6 +99,19 @@ impl Results {
         lines.extend(Failure::ALL.into_iter().filter_map(|failure| self.outage_row(failure)));
         if let (Some(theirs), Some(ours)) = (self.slowed_by_watchers(PEER), self.slowed_by_watchers(OURS)) {
             lines.push(format!("a write's p50 with 1,000 watchers, in times of that without: {PEER} {theirs:.2}, {OURS} {ours:.2}"));
+        }
+        for &(_, key) in self.loads.keys().filter(|(system, _)| *system == BASELINE) {
+            let rates =
+                |system| Vec::from_iter(self.turns(system, key).iter().map(|it| it.operations_per_second));
+            let (old, new) = (rates(BASELINE), rates(OURS));
+            let ratio = median(new.clone()) / median(old.clone());
+            lines.push(format!("{key:<16} {ratio:.2} times the {BASELINE}: {new:.0?} against {old:.0?}"));
+        }
+        for failure in Failure::ALL {
+            let both = self.outage_ms(OURS, failure).zip(self.outage_ms(BASELINE, failure));
+            lines.extend(both.map(|(new, old)| {
+                format!("{:<16} {new:.0} ms against {old:.0} of the {BASELINE}", failure.key())
+            }));
         }
         lines.join("\n")
     }

@@ -96,7 +96,7 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
     Ok(if report["figures"]["sessions_lost"] == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn only_etcd(peer: &str) -> Result<bool, &'static str> {
+pub(super) fn only_etcd(peer: &str) -> Result<bool, &'static str> {
     (peer == "etcd").then_some(true).ok_or("this suite compares only with etcd")
 }
 
