@@ -41,7 +41,8 @@ async fn lead(client: &Client, args: &ElectArgs, signals: &mut Signals) -> Resul
     let election = client.election(&args.name).lock_delay(lock_delay);
     let campaign = async {
         let leadership = explaining_wait(client, &args.name, election.campaign(value)).await?;
-        let held = wait_for_former_holders(client, &args.name, leadership.sequencer(), None, false).await?;
+        let held =
+            wait_for_former_holders(client, &args.name, leadership.sequencer(), None, false, None).await?;
         Ok::<_, Failure>((leadership, held))
     };
     let (leadership, _held) = signals.unless_asked_to_end(campaign).await.ok_or_else(asked_to_end)??;

@@ -12,6 +12,8 @@ use crate::output::Failure;
 
 /// A wait for a lock is explained only after this long, so that a short one takes no further call.
 const QUIET_WAIT: Duration = Duration::from_secs(1);
+/// A free lock is usually granted within this time, and then needs no early check for former holders.
+const GRANT_TIME: Duration = Duration::from_millis(50);
 /// How often to check for former holders.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Even with `--wait 0s`, this much time is allowed for former holders, because this process already held the
@@ -128,6 +130,7 @@ pub(super) fn session_name(name: &str) -> String {
 /// lock, which nobody holds. Therefore a process that has got the lock waits here until the commands of
 /// [former holders](is_former) have ended, before it starts its own. The returned handle marks the session as
 /// one that runs a command. It needs no mark if its command `ends_in_time` after a loss, for the delay that the cell enforces.
+/// `cleared` comes from [`checking_early`].
 ///
 /// # Errors
 /// If they have not ended after `wait` (`None`: no limit), or if the lock was lost meanwhile.
@@ -137,10 +140,15 @@ pub(super) async fn wait_for_former_holders(
     sequencer: &Sequencer,
     wait: Option<Duration>,
     ends_in_time: bool,
+    cleared: Option<u64>,
 ) -> Result<Option<Handle>, Failure> {
     let client = &client.session_for(&sequencer.path).await?;
     let began = Instant::now();
-    let mut former = former_holders(client, name).await?;
+    let mut former = if cleared == Some(sequencer.instance) {
+        HashSet::new()
+    } else {
+        former_holders(client, name).await?
+    };
     if former.is_empty()
         && ends_in_time
         && client.session().is_some_and(|it| it.cell_version >= DELAYING_VERSION)
@@ -168,6 +176,26 @@ pub(super) async fn wait_for_former_holders(
     // Every process that acquires a new lock of this name from now on sees the mark.
     client.check_sequencer(sequencer).await?;
     Ok(mark)
+}
+
+/// Looks for former holders during the wait for a lock, because that lists all sessions. If there are none, it also returns the
+/// instance of the node. There can be no new ones for as long as this instance exists.
+pub(super) async fn checking_early<T>(
+    client: &Client,
+    name: &str,
+    wait: impl Future<Output = T>,
+) -> (T, Option<u64>) {
+    let check = async {
+        sleep(GRANT_TIME).await;
+        let instance = client.stat(name).await.ok()?.instance;
+        former_holders(&client.session_for(name).await.ok()?, name).await.ok()?.is_empty().then_some(instance)
+    };
+    let mut wait = std::pin::pin!(wait);
+    tokio::select! {
+        biased;
+        result = &mut wait => (result, None),
+        cleared = check => (wait.await, cleared),
+    }
 }
 
 /// The sessions that run a command under a lock of this name and have lost it.

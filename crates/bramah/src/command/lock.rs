@@ -7,7 +7,9 @@ use bramah_client::{Client, Error, LockPage, LockParty, Sequencer};
 use serde_json::json;
 
 use super::connect::{client, client_for_lock};
-use super::holding::{explaining_wait, lost_or_in_jeopardy, wait_for_former_holders, withheld};
+use super::holding::{
+    checking_early, explaining_wait, lost_or_in_jeopardy, wait_for_former_holders, withheld,
+};
 use super::job::{self, Ended, Job, Launch, Signals, asked_to_end};
 use super::{PAGE, table};
 use crate::cli::{LockArgs, LockCommand, Shared};
@@ -68,13 +70,18 @@ async fn run_under_lock(
         Some(wait) => request.within(wait),
     };
     let acquire = async {
-        let lock = match args.once_per {
-            Some(period) => request.once_per(period).await?,
-            None => Some(explaining_wait(client, name, request.into_future()).await?),
+        let (lock, cleared) = match args.once_per {
+            Some(period) => (request.once_per(period).await?, None),
+            None => {
+                let wait = explaining_wait(client, name, request.into_future());
+                let (lock, cleared) = checking_early(client, name, wait).await;
+                (Some(lock?), cleared)
+            }
         };
         let Some(lock) = lock else { return Ok(None) };
         let ends_in_time = args.run.grace <= MAX_LOCK_DELAY;
-        let held = wait_for_former_holders(client, name, lock.sequencer(), args.wait, ends_in_time).await?;
+        let held =
+            wait_for_former_holders(client, name, lock.sequencer(), args.wait, ends_in_time, cleared).await?;
         Ok::<_, Failure>(Some((lock, held)))
     };
     let Some((lock, _held)) = signals.unless_asked_to_end(acquire).await.ok_or_else(asked_to_end)?? else {
@@ -113,7 +120,7 @@ async fn run_under_permit(
                 None => format!("all {count} permits of {name} are in use; wait longer, or try again"),
             }));
         };
-        let held = wait_for_former_holders(client, name, permit.sequencer(), args.wait, false).await?;
+        let held = wait_for_former_holders(client, name, permit.sequencer(), args.wait, false, None).await?;
         Ok((permit, held))
     };
     let (permit, _held) = signals.unless_asked_to_end(acquire).await.ok_or_else(asked_to_end)??;

@@ -97,6 +97,22 @@ fn a_command_dies_with_the_process_that_holds_its_lock() {
     }
 }
 
+#[test]
+fn a_queued_command_lists_the_sessions_before_it_holds_the_lock() {
+    let cell = ProcessCell::start(1);
+    let has_listed = |times: u32| {
+        crate::routes::get(cell.layout.addresses().parse().unwrap(), "localhost", "/metrics")
+            .contains(&format!("bramah_requests_total{{kind=\"list\",outcome=\"ok\"}} {times}\n"))
+    };
+    let mut holder = Running::start(&cell, &["lock", "/l", "--", "sh", "-c", "echo up; exec sleep 1000"]);
+    assert_eq!(holder.says(), "up");
+    let mut next = Running::start(&cell, &["lock", "/l", "--", "echo", "next"]);
+    // The third list explains the long wait.
+    soon(PATIENCE, "both have listed the sessions", || (3..10).any(has_listed));
+    holder.signal(Signal::TERM);
+    assert_eq!(next.says(), "next");
+}
+
 /// What is run under a lock is run as it is typed: its words, its exit code, its signals, and what is wrong with it.
 #[test]
 fn a_command_runs_under_a_lock_as_it_would_alone() {
