@@ -9,8 +9,8 @@ use std::process::Command;
 use crate::cli::TiedArgs;
 use crate::output::{Exit, Failure};
 
-/// Helpers have this variable at 0. Otherwise their allocator clears huge pages, which is a quarter of their CPU time.
-pub(crate) const ARENA_SIZE: &str = "MIMALLOC_ARENA_RESERVE";
+/// Helpers have this variable at 0. Otherwise their allocator clears huge pages, which is a sixth of their CPU time.
+pub(crate) const EAGER_COMMIT: &str = "MIMALLOC_ARENA_EAGER_COMMIT";
 
 /// Runs the command, and returns only if that fails.
 pub fn run(args: &TiedArgs) -> Result<(), Failure> {
@@ -23,7 +23,7 @@ pub fn run(args: &TiedArgs) -> Result<(), Failure> {
     let Some(environment) = args.line.as_deref().map_or(Some(Vec::new()), await_start) else {
         return Err(Failure { exit: Exit::OfCommand(1), ..Failure::refused("") });
     };
-    let error = Command::new(program).args(arguments).env_remove(ARENA_SIZE).envs(environment).exec();
+    let error = Command::new(program).args(arguments).env_remove(EAGER_COMMIT).envs(environment).exec();
     Err(Failure::usage(format!("cannot run {}: {error}", program.display())))
 }
 

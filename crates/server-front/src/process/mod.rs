@@ -10,17 +10,24 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 
-/// CPU time of all threads of this process so far.
+/// Clock ticks per second in `/proc`, a fixed part of Linux's interface to programs (`USER_HZ`).
+const TICKS_A_SECOND: u64 = 100;
+
+/// CPU time of all threads of this process so far; zero without `/proc`. rustix's clocks and page size crash under valgrind.
 pub(crate) fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
+    let ticks = reread(Path::new("/proc/self/stat")).and_then(|stat| {
+        // The name is in parentheses and may contain spaces, so the fields are counted from its end (proc(5):
+        // 14 and 15).
+        let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
+        Some(fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?)
+    });
+    Duration::from_millis(ticks.unwrap_or(0) * 1_000 / TICKS_A_SECOND)
 }
 
-/// Memory that the process uses; zero without `/proc`.
+/// Memory that the process uses; zero without `/proc`. `statm` would count pages, whose size differs among arm64 kernels.
 pub(crate) fn resident_bytes() -> u64 {
-    let pages = reread(Path::new("/proc/self/statm")).and_then(|text| text.split(' ').nth(1)?.parse().ok());
-    pages.unwrap_or(0) * rustix::param::page_size() as u64
+    reread(Path::new("/proc/self/status")).and_then(|status| bytes_in(&status, "VmRSS:")).unwrap_or(0)
 }
 
 /// The beginning of one of the kernel's files about this process. The file stays open, so that this is one system call.
@@ -28,7 +35,7 @@ fn reread(path: &Path) -> Option<String> {
     static OPEN: Mutex<BTreeMap<PathBuf, File>> = Mutex::new(BTreeMap::new());
     let known = OPEN.lock().remove_entry(path);
     let (path, file) = known.or_else(|| Some((path.to_owned(), File::open(path).ok()?)))?;
-    let mut text = [0; 8 << 10];
+    let mut text = [0; 32 << 10];
     let length = file.read_at(&mut text, 0).ok()?;
     OPEN.lock().insert(path, file);
     Some(str::from_utf8(&text[..length]).ok()?.to_owned())

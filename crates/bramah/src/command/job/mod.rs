@@ -36,7 +36,7 @@ use tokio::time::sleep;
 use self::connection::HelperListener;
 use self::messages::{Instruction, Report, Start};
 use self::processes::{Child, descendants_beside, ended_child, kill_child, send_signal};
-use crate::command::tied::ARENA_SIZE;
+use crate::command::tied::EAGER_COMMIT;
 use crate::output::{Exit, Failure};
 
 pub(crate) use self::launch::Launch;
@@ -115,7 +115,7 @@ impl Job<'_> {
         let environment = self.environment.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
         let start = Start {
             environment: environment
-                .chain(std::env::var(ARENA_SIZE).map(|own| (ARENA_SIZE.to_owned(), own)))
+                .chain(std::env::var(EAGER_COMMIT).map(|own| (EAGER_COMMIT.to_owned(), own)))
                 .collect(),
             held_until: self.held_until(session, Duration::MAX).0,
         };
@@ -193,7 +193,7 @@ impl Job<'_> {
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).to_string();
         let lock_delay = self.session.map_or(Duration::ZERO, |(_, lock_delay)| lock_delay);
         let mut supervisor = Command::new(own_executable());
-        supervisor.env(ARENA_SIZE, "0");
+        supervisor.env(EAGER_COMMIT, "0");
         supervisor.args(["supervise", "--line", &listener.name, "--grace", &milliseconds(self.grace)]);
         supervisor.args(["--lock-delay", &milliseconds(lock_delay)]);
         supervisor.args(self.is_reaction.then_some("--leave")).arg("--").args(self.command_line);
