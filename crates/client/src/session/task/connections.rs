@@ -128,11 +128,16 @@ impl Session {
         }
     }
 
-    /// When to try the next address beside a slow one, so that each gets its turn before the lease runs out.
+    /// When to try the next address beside a slow one, so that each gets its turn before the lease runs out. A new session has no
+    /// time to spare, because a caller waits for it.
     fn hedge_at(&self) -> Option<Instant> {
         let addresses = self.addresses.len();
         let attempt = self.attempt.as_ref().filter(|attempt| attempt.purpose == Purpose::Connect)?;
-        let rest = self.lease.until()?.checked_duration_since(attempt.began)?;
+        let rest = match self.identity.id() {
+            // Further sessions are opened in crowds, whose load this would multiply.
+            0 if !self.settings.is_further => Duration::ZERO,
+            _ => self.lease.until()?.checked_duration_since(attempt.began)?,
+        };
         (self.hedged.len() + 1 < addresses)
             .then(|| attempt.began + (rest / addresses as u32).max(MIN_HEAD_START))
     }
@@ -247,6 +252,7 @@ impl Session {
                     // An earlier attempt opened the session, and the session has expired since. Another session needs
                     // another nonce.
                     self.identity.clear(&mut self.random);
+                    self.cancel_attempt();
                     self.attempt_failed(attempt, failure.message, now);
                 }
                 code if is_transient(code) => {
@@ -299,6 +305,9 @@ impl Session {
         if let Err(text) = self.identity.check(&opened) {
             return self.attempt_failed(attempt, text, now);
         }
+        // A later attempt may have opened the session before this one, which claims to be the first, sent its request.
+        let asked =
+            if attempt.purpose == Purpose::Hedged && self.identity.id() == 0 { attempt.began } else { asked };
         self.cancel_attempt();
         // This connection replaces any earlier one, so unanswered calls are sent again here.
         self.calls.connection_lost();
