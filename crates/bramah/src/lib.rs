@@ -23,9 +23,9 @@ use output::{Exit, Failure, Printer};
 
 /// Runs the command line, and returns the exit code.
 pub fn main() -> ExitCode {
-    // Parsing all commands takes most of the time of a helper, and several huge pages of a replica.
+    // Parsing all commands takes most of the time of a helper, and several huge pages of a process that lives long.
     match std::env::args_os().nth(1).as_ref().and_then(|name| name.to_str()) {
-        Some("server") => _ = memory_limit::suspend_huge_pages(),
+        Some("server" | "lock" | "elect" | "watch" | "run") => _ = memory_limit::suspend_huge_pages(),
         Some(name) if Helper::has_subcommand(name) => {
             if let Ok(helper) = Helper::try_parse() {
                 return finish(run_helper(&helper), false);

@@ -1,7 +1,9 @@
-//! Adapts the process of a replica to its memory limit, and to how much of that it uses.
+//! Decides when a process uses huge pages: a replica by its memory limit and its data, and a waiting command never.
 
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt;
+use std::process::{Child, Command};
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -22,6 +24,16 @@ pub(crate) fn suspend_huge_pages() -> bool {
         transparent_huge_pages_are_disabled() == Ok(false) && disable_transparent_huge_pages(true).is_ok()
     });
     *SUSPENDED
+}
+
+/// Starts a process with the setting for huge pages that this one has inherited.
+pub(crate) fn spawn_as_inherited(command: &mut Command) -> io::Result<Child> {
+    let is_lifted = suspend_huge_pages() && disable_transparent_huge_pages(false).is_ok();
+    let child = command.spawn();
+    if is_lifted {
+        let _ = disable_transparent_huge_pages(true);
+    }
+    child
 }
 
 /// Prepares this process to run a replica within `limit`.

@@ -351,3 +351,39 @@ fn a_periodic_command_runs_once_even_if_it_fails_and_an_ephemeral_lock_leaves_no
     assert_eq!(stdout(&cell.run(&["lock", "--ephemeral", "/orders/7/pay", "--", "echo", "paid"])), "paid\n");
     assert_eq!(cell.run(&["stat", "/orders"]).status.code(), Some(1));
 }
+
+#[test]
+fn a_silent_first_address_does_not_take_all_the_time_of_a_lock() {
+    let (cell, silent) = (ProcessCell::start(1), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let addresses = format!("{},{}", silent.local_addr().unwrap(), cell.layout.addresses());
+    let lock = || {
+        crate::support::run(&[
+            "--addresses",
+            &addresses,
+            "--timeout",
+            "2500ms",
+            "lock",
+            "/l",
+            "--",
+            "echo",
+            "ran",
+        ])
+    };
+    assert_eq!(stdout(&crate::support::until_success(lock)), "ran\n");
+}
+
+#[test]
+fn the_holder_of_a_lock_does_without_huge_pages_but_not_its_command() {
+    let has = |process: &str, line: &str| {
+        std::fs::read_to_string(format!("/proc/{process}/status")).unwrap().contains(line)
+    };
+    let cell = ProcessCell::start(1);
+    let script = "grep THP_enabled /proc/$$/status; exec sleep 1000";
+    let mut holder = Running::start(&cell, &["lock", "/l", "--", "sh", "-c", script]);
+    let of_command = holder.says();
+    assert!(
+        !of_command.is_empty()
+            && has("self", &of_command)
+            && has(&holder.0.id().to_string(), "THP_enabled:\t0")
+    );
+}

@@ -26,7 +26,7 @@ impl Launch {
     pub(super) fn spawn(listener: HelperListener, mut helper: Command) -> io::Result<Self> {
         // A shell that became this program by exec may have left children, and process 1 adopts all orphans.
         let may_have_others = has_children() || getpid().is_init();
-        Ok(Self { helper: helper.spawn()?, listener, may_have_others })
+        Ok(Self { helper: crate::memory_limit::spawn_as_inherited(&mut helper)?, listener, may_have_others })
     }
 
     pub(super) fn helper(&self) -> Pid {
