@@ -80,7 +80,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --seconds S  duration of each measurement (10; with --quick 5)
                          --turns N    number of turns of each system (3); the results are medians
                          --kills N    for `failover` and `silent_leader`: how many leaders fail in each system (9)
-                         --baseline PATH  let another `bramah` take turns too, and compare with it
+                         --baseline PATH  compare with another `bramah` instead of etcd
                          --json       print one JSON object on one line at the end
   bench --peer etcd --suite cache  cached reads, and writes to a file that up to 1,000 clients cache
                          --seconds S  duration of each measurement (4)

@@ -73,7 +73,7 @@ struct Plan {
     kills: usize,
     json: bool,
     records: bool,
-    /// Another `bramah`, which takes turns too.
+    /// Another `bramah`, which takes etcd's turns.
     baseline: Option<PathBuf>,
 }
 
@@ -105,11 +105,12 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     let scratch = Scratch::new(&target)?;
     let mut results = Results::default();
     let baseline = plan.baseline.as_deref().map(Bramah::at).transpose()?;
-    let mut systems: Vec<(_, &dyn System, _)> =
-        vec![(PEER, &etcd, &bramah.program), (OURS, &bramah, &bramah.program)];
-    systems.extend(baseline.iter().map(|it| (BASELINE, it as _, &it.program)));
+    let other: (_, &dyn System, _) = match &baseline {
+        Some(baseline) => (BASELINE, baseline, &baseline.program),
+        None => (PEER, &etcd, &bramah.program),
+    };
     for turn in 1..=plan.turns {
-        for &(name, system, generator) in &systems {
+        for (name, system, generator) in [other, (OURS, &bramah, &bramah.program)] {
             plan.turn(turn, name, system, generator, &scratch, &mut results)?;
         }
     }
