@@ -67,7 +67,7 @@ fn measure(
     let (mut command, log) =
         (load::command(Some(RATE), generator, cell, SMALL, MEASURED)?, cell.file("generator.log"));
     command.arg("--server-pids").args(cell.pids().split(',').nth(cell.leader()?));
-    let (before, ticks) = (http::get_text(&leader, "/metrics")?, cpu_ticks()?);
+    let before = http::get_text(&leader, "/metrics")?;
     let text = thread::scope(|scope| {
         let writing = scope.spawn(|| processes::output(command, &log, load::PREPARE_WITHIN));
         meanwhile(cell).and(writing.join().expect("the generator's thread does not panic"))
@@ -78,20 +78,11 @@ fn measure(
         measured.errors == 0.0 && measured.operations_per_second > 0.9 * RATE,
         "writes are missing: {text}"
     );
-    let (busy, all) = cpu_ticks().map(|(busy, all)| (busy - ticks.0, all - ticks.1))?;
-    let mut report = json!({ "p50_ms": measured.p50_us / 1e3, "p99_ms": measured.p99_us / 1e3, "cpu_percent": 100.0 * busy / all });
+    let mut report = json!({ "p50_ms": measured.p50_us / 1e3, "p99_ms": measured.p99_us / 1e3 });
     report["sync_ms"] = json!(slowest_percent(SYNCS, &before, &after).map(|seconds| seconds * 1e3));
     // This bounds the share of the thread that applies entries.
     report["busiest_thread_percent"] = json!(measured.busiest_thread_us() * RATE / 1e4);
     Ok(report)
-}
-
-/// The busy time and the whole time of all cores.
-fn cpu_ticks() -> Result<(f64, f64)> {
-    let stat = fs::read_to_string("/proc/stat")?;
-    let ticks = stat.split_whitespace().skip(1).take(8).map(str::parse).collect::<Result<Vec<f64>, _>>()?;
-    let all: f64 = ticks.iter().sum();
-    Ok((all - ticks[3] - ticks[4], all))
 }
 
 /// The bound of the bucket of a histogram whose events, with all longer ones, fill a hundredth of the measured time. One long sync
