@@ -16,6 +16,7 @@ mod snapshot;
 mod members;
 mod routes;
 mod proxy;
+mod agent;
 mod services;
 mod top;
 mod help;
@@ -24,6 +25,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use agent::*;
 pub use cells::*;
 pub use cert::*;
 pub use client_tls::*;
@@ -100,6 +102,8 @@ pub enum Command {
     Dev(DevArgs),
     /// Forward HTTP, gRPC, WebSocket, TCP and UDP traffic to the instances of a service
     Proxy(ProxyArgs),
+    /// Stand in for Consul's agent on this host: run its checks, and forward its calls to the cell
+    Agent(AgentArgs),
     /// Start three replicas, kill the leader, and check that no increment is lost
     Demo(DemoArgs),
     /// Benchmark a cell
@@ -354,6 +358,15 @@ pub struct DevArgs {
     /// Interval between progress notifications for idle etcd watches that request them
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = crate::settings::etcd::progress_interval)]
     pub etcd_progress_interval: std::time::Duration,
+    /// Address on which replica 1 serves Consul's API, such as 127.0.0.1:8500
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
+    pub consul_listen: Option<String>,
+    /// Networks that Consul's health checks may reach besides the caller's machine, such as 172.17.0.0/16
+    #[arg(long, value_name = "NETWORK,…", value_delimiter = ',', value_parser = crate::settings::consul::network)]
+    pub consul_check_networks: Vec<bramah_server::IpNet>,
+    /// Address on which replica 1 answers DNS queries, such as 127.0.0.1:8600
+    #[arg(long, value_name = "IP:PORT", value_parser = crate::input::socket_address)]
+    pub dns_listen: Option<std::net::SocketAddr>,
 }
 
 fn parse_address(text: &str) -> Result<String, String> {

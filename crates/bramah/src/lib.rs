@@ -25,7 +25,9 @@ use output::{Exit, Failure, Printer};
 pub fn main() -> ExitCode {
     // Parsing all commands takes most of the time of a helper, and several huge pages of a process that lives long.
     match std::env::args_os().nth(1).as_ref().and_then(|name| name.to_str()) {
-        Some("server" | "lock" | "elect" | "watch" | "run") => _ = memory_limit::suspend_huge_pages(),
+        Some("server" | "agent" | "lock" | "elect" | "watch" | "run") => {
+            _ = memory_limit::suspend_huge_pages()
+        }
         Some(name) if Helper::has_subcommand(name) => {
             if let Ok(helper) = Helper::try_parse() {
                 return finish(run_helper(&helper), false);
@@ -64,6 +66,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Check(args) => block_on(command::check::run(&shared, args)),
         Command::Dev(args) => block_on(command::dev::run(&shared, args)),
         Command::Proxy(args) => block_on(command::proxy::run(&shared, args)),
+        Command::Agent(args) => block_on(command::agent::run(&shared, args)),
         Command::Demo(args) => block_on(demo::run(&shared, args)),
         Command::Counter(args) => block_on(command::counter::run(&shared, args)),
         Command::Get(args) => block_on(command::tree::get(&shared, args)),

@@ -28,7 +28,7 @@ use crate::error::ProposeError;
 use crate::events::{EventStream, Follower};
 use crate::keyspace_feed::KeyspaceFeed;
 use crate::membership::{self, Change, ChangeError, Participation, Reconfiguration};
-use crate::peers::{LinkStatus, PeerReport, Reports};
+use crate::peers::{CheckRenewals, LinkStatus, PeerReport, Reports};
 use crate::policy;
 use crate::raft::{Leadership, LongEntries};
 use crate::replica::Replica;
@@ -52,6 +52,7 @@ struct Inner {
     reconfiguration: Arc<Reconfiguration>,
     digests: Arc<StateDigests>,
     reports: Arc<Reports>,
+    check_renewals: Arc<CheckRenewals>,
     caches: Arc<CacheLinks>,
     peer_address: SocketAddr,
     /// Whether this replica has asked another one to take over leadership, because it stops.
@@ -241,6 +242,10 @@ impl Cell {
     /// The cell's name.
     pub fn name(&self) -> &str {
         &self.inner.replica.config.cell
+    }
+
+    pub(crate) fn check_renewals(&self) -> &CheckRenewals {
+        &self.inner.check_renewals
     }
 
     pub(crate) fn as_replica(&self) -> &Replica {

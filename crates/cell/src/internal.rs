@@ -1,19 +1,22 @@
 //! What the other crates of Bramah need from this one. **It is unstable:** any release may change or remove any of it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_machine::internal::{LiftFence, RevokeSession, SetSpare, Standby, Tagged, is_revoked};
-use bramah_machine::{Outcome, SessionId, State};
-use tokio::sync::watch;
+use bramah_machine::{BatchError, Outcome, SessionId, State};
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::cell::Cell;
 pub use crate::clock::retries::{Backoff, Reminder};
 use crate::config::{CellConfig, World};
 use crate::consensus::ReplicaId;
+pub use crate::consul_feed::{ConsulFeed, ConsulMarks, ConsulNews};
 use crate::error::{ProposeError, StartError};
 pub use crate::leader::while_leading;
 pub use crate::memory::{Gauge, MemoryUse};
+pub use crate::peers::CheckRenewal;
 pub use crate::policy::{Countdown, Harm, Hindrance, Outlook, Serving};
 use crate::requests::Requests;
 pub use crate::requests::{Respond, Responses};
@@ -78,6 +81,29 @@ pub fn next_tick(cell: &Cell, period: Duration) -> tokio::time::Sleep {
 /// The same as [`Cell::submit`], with the replies and failures that the released types lack.
 pub fn submit(cell: &Cell, requests: Requests, deadline: Instant, respond: Respond) {
     cell.as_replica().intake.submit(requests.submission_to(deadline, respond));
+}
+
+/// Adds an encoded request whose copies the state recognises, so that it can be sent again when the leader changes.
+///
+/// # Errors
+/// As [`Requests::push`].
+pub fn push_repeatable(requests: &mut Requests, encoded: &[u8]) -> Result<(), BatchError> {
+    requests.push_repeatable(encoded)
+}
+
+/// Subscribes to changes of Consul's table, and to the replies to this replica's calls. Call it once.
+pub fn follow_consul(cell: &Cell) -> Arc<ConsulFeed> {
+    cell.as_replica().machine.follow_consul()
+}
+
+/// Receives the heartbeats of TTL checks from all members. Only the most recent receiver gets them.
+pub fn check_renewals(cell: &Cell) -> mpsc::Receiver<CheckRenewal> {
+    cell.check_renewals().receive()
+}
+
+/// Passes heartbeats to the leader, and returns whether it has taken them. The caller applies a timeout.
+pub async fn renew_checks(cell: &Cell, leader: ReplicaId, ids: Vec<String>) -> bool {
+    cell.check_renewals().renew_at(&cell.as_replica().network, leader, ids).await.is_some()
 }
 
 /// Forbids all further renewals of a session's lease. The cell must have the version for that.

@@ -21,6 +21,7 @@ mod error;
 mod config;
 mod events;
 mod keyspace_feed;
+mod consul_feed;
 mod raft;
 pub mod backup;
 mod status;

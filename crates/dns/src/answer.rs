@@ -1,6 +1,8 @@
 //! Makes one answer: finds the encoded records and copies them, and marks the answer as truncated if they do
 //! not fit.
 
+mod consul;
+
 use std::net::IpAddr;
 
 use rand::rngs::SmallRng;
@@ -94,6 +96,15 @@ impl Responder {
         let found = table.find(&query.name);
         let internet = matches!(query.class, CLASS_IN | CLASS_ANY);
         let of_queries = (kind::FIRST_OF_QUERIES..kind::ANY).contains(&query.kind);
+        if let (Some(zone), Lookup::Outside, true) = (&table.zone.consul, &found, internet && !of_queries)
+            && let Some(labels) = query.name.labels_before(crate::consul::ZONE)
+        {
+            match zone.load().as_deref() {
+                Some(names) => self.fill_for_consul(&mut message, table, query, names, labels),
+                None => message.code = code::SERVER_FAILURE,
+            }
+            return Reply::Send(message.finish(query, table));
+        }
         // Other classes and query-only types, such as zone transfers, are refused and never forwarded.
         if !internet || of_queries || matches!(found, Lookup::Outside) {
             return self.refuse(message, query, table, internet && !of_queries);

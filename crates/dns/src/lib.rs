@@ -10,6 +10,8 @@ mod name;
 mod query;
 mod view;
 mod settings;
+#[allow(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs, reason = "internal")]
+mod consul;
 mod zone;
 mod order;
 mod table;
@@ -30,4 +32,11 @@ pub mod direct {
     pub use crate::answer::{Reply, Responder, Transport};
     pub use crate::table::{Builder, Table};
     pub use crate::zone::Zone;
+}
+
+/// What the other crates of Bramah need from this one. **It is unstable:** any release may change or remove any of it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::consul::{ConsulNames, ConsulZone, Endpoint, Host};
+    pub use crate::server::{consul_table, start_with_consul};
 }

@@ -22,6 +22,7 @@ pub(crate) mod code {
 pub(crate) mod kind {
     pub(crate) const A: u16 = 1;
     pub(crate) const NS: u16 = 2;
+    pub(crate) const CNAME: u16 = 5;
     pub(crate) const SOA: u16 = 6;
     pub(crate) const TXT: u16 = 16;
     pub(crate) const AAAA: u16 = 28;

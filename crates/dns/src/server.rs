@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::consul::ConsulZone;
 use crate::counts::{Counters, Counts};
 use crate::forward::Forwarder;
 use crate::settings::{Settings, SettingsError};
@@ -85,20 +86,21 @@ impl Server {
     /// within a tokio runtime, which runs the tasks for TCP, for forwarding and for following the directory;
     /// UDP has its own threads.
     pub async fn start(settings: Settings, directory: impl Directory) -> Result<Server, StartError> {
-        Self::start_as(settings, directory, false).await
+        Self::start_as(settings, directory, false, None).await
     }
 
     /// The same, but another process of this user may listen on the addresses too, so that one can replace the other without a gap.
     pub async fn start_shared(settings: Settings, directory: impl Directory) -> Result<Server, StartError> {
-        Self::start_as(settings, directory, true).await
+        Self::start_as(settings, directory, true, None).await
     }
 
     async fn start_as(
         settings: Settings,
         directory: impl Directory,
         is_shared: bool,
+        consul: Option<ConsulZone>,
     ) -> Result<Server, StartError> {
-        let zone = Arc::new(Zone::new(&settings)?);
+        let zone = Arc::new(Zone { consul, ..Zone::new(&settings)? });
         let sockets = listen(&settings, is_shared)?;
         let counters = Arc::new(Counters::default());
         let updater = TableUpdater::new(directory, zone, counters.clone()).await;
@@ -165,6 +167,21 @@ impl Server {
             tracing::error!("a DNS thread panicked");
         }
     }
+}
+
+/// The same as [`Server::start`], and also serves the zone `consul` if there is one.
+pub async fn start_with_consul(
+    settings: Settings,
+    directory: impl Directory,
+    consul: Option<ConsulZone>,
+) -> Result<Server, StartError> {
+    Server::start_as(settings, directory, false, consul).await
+}
+
+/// A table that answers only in the zone `consul`.
+pub fn consul_table(consul: ConsulZone) -> Table {
+    let unused = Zone::new(&Settings::new("none", "invalid")).expect("these names are valid");
+    Table::empty(Arc::new(Zone { consul: Some(consul), ..unused }))
 }
 
 impl Drop for Server {

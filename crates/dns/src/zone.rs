@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
 
+use crate::consul::ConsulZone;
 use crate::settings::{NoneHealthy, Order, Settings, SettingsError};
 
 /// A zone.
@@ -18,6 +19,8 @@ pub struct Zone {
     pub(crate) none_healthy: NoneHealthy,
     /// Whether queries for other zones may be forwarded.
     pub(crate) forwards: bool,
+    /// A second zone that is served beside it.
+    pub(crate) consul: Option<ConsulZone>,
 }
 
 /// One of its name servers.
@@ -44,6 +47,7 @@ impl Zone {
             most_answers: settings.most_answers.map_or(usize::MAX, NonZeroUsize::get),
             none_healthy: settings.none_healthy,
             forwards: settings.forward.is_some(),
+            consul: None,
         })
     }
 }

@@ -20,7 +20,7 @@ use crate::version::{EMBARGO_VERSION, LAPSE_VERSION};
 use crate::{
     Acquire, Answer, Batch, BatchError, Command, Conditions, CreateDirectory, Creation, Event,
     HISTORY_VERSION, Identity, Increment, Invalid, LogEntry, OpenNode, Outcome, Refusal, Request,
-    ResetCounter, SessionId, SetContents, State, kept, mirror, planted,
+    ResetCounter, SessionId, SetContents, State, consul, kept, mirror, planted,
 };
 
 /// The answer to a transaction with this many operations is no larger than a refusal.
@@ -42,6 +42,7 @@ pub struct Moment {
 struct Changes<'a> {
     events: &'a mut Vec<Event>,
     effects: &'a mut Effects,
+    consul: &'a mut consul::News,
 }
 
 fn keyspace_calls(requests: &[Request]) -> impl Iterator<Item = &Call> {
@@ -59,8 +60,20 @@ pub fn respond(
     events: &mut Vec<Event>,
     effects: &mut Effects,
 ) -> Vec<Response> {
+    respond_with_news(state, entry, term, events, effects, &mut consul::News::default())
+}
+
+/// The same, and adds what happened in Consul's table to `consul`.
+pub fn respond_with_news(
+    state: &mut State,
+    entry: LogEntry,
+    term: u64,
+    events: &mut Vec<Event>,
+    effects: &mut Effects,
+    consul: &mut consul::News,
+) -> Vec<Response> {
     let seen = events.len();
-    let responses = state.apply_requests(entry, term, events, effects);
+    let responses = state.apply_requests(entry, term, &mut Changes { events, effects, consul });
     if cfg!(debug_assertions) {
         state.assert_invariants_after(&events[seen..]);
     }
@@ -111,15 +124,14 @@ impl State {
     }
 
     /// The same, without a check of the invariants.
-    pub(crate) fn apply_requests(
+    fn apply_requests(
         &mut self,
         LogEntry { batch, conditions, tagged }: LogEntry,
         term: u64,
-        events: &mut Vec<Event>,
-        effects: &mut Effects,
+        changes: &mut Changes<'_>,
     ) -> Vec<Response> {
         let (mut conditions, mut tagged) = (conditions.iter().peekable(), tagged.into_iter().peekable());
-        let (moment, changes) = (Moment { time_ms: batch.time_ms, term }, &mut Changes { events, effects });
+        let moment = Moment { time_ms: batch.time_ms, term };
         let mut outcomes = Vec::with_capacity(batch.requests.len());
         (self.work_left, self.compares_left) = (WORK_PER_ENTRY, COMPARES_PER_ENTRY);
         let mut requests = batch.requests.into_iter();
@@ -156,6 +168,7 @@ impl State {
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
             | Op::NoteMembers(_)
+            | Op::Consul(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => false,
@@ -167,7 +180,12 @@ impl State {
     /// The same for an entry that may have tagged commands.
     #[doc(hidden)]
     pub fn entry_may_take_long(&self, entry: &LogEntry) -> bool {
-        entry.tagged.iter().any(|(_, op)| matches!(op, Op::Move(step) if step.may_take_long()))
+        let of_consul = entry.tagged.iter().filter_map(|(_, op)| match op {
+            Op::Consul(call) => Some(&call.operation),
+            _ => None,
+        });
+        self.consul_may_take_long(of_consul, entry.batch.time_ms)
+            || entry.tagged.iter().any(|(_, op)| matches!(op, Op::Move(step) if step.may_take_long()))
             || self.may_take_long(&entry.batch)
     }
 
@@ -180,7 +198,7 @@ impl State {
             op,
             None,
             moment,
-            &mut Changes { events, effects: &mut Effects::default() },
+            &mut Changes { events, effects: &mut Effects::default(), consul: &mut consul::News::default() },
         ))
     }
 
@@ -199,9 +217,11 @@ impl State {
         self.count_bookkeeping();
         self.tree.revisions.begin();
         self.embargoes.pass_time(self.time_ms);
+        let seen = changes.events.len();
         self.end_lock_delays(changes.events);
         self.clear_orphaned_delays();
         let outcome = self.answer(sender, op, conditions, changes);
+        self.stamp_for_consul(&changes.events[seen..]);
         self.locks.merge_wanted(changes.events);
         if self.version >= 2 { outcome } else { outcome.map_err(|it| it.map_plain(Refusal::with_text)) }
     }
@@ -230,10 +250,38 @@ impl State {
                 let reply = self.call_keyspace(*call, &principal, is_revoked, changes.effects)?;
                 self.as_stored(Ok(reply))
             }
+            (None, Op::Consul(call)) if self.version >= consul::SINCE_VERSION => {
+                self.perform_for_consul(*call, conditions, &Caller::sessionless(principal), changes);
+                Ok(Reply::DONE)
+            }
             (None, op) => self.perform(op, conditions, &Caller::sessionless(principal), changes),
             (Some(key), op) => {
                 self.perform_keyed(key, op, conditions, &Caller::sessionless(principal), changes)
             }
+        }
+    }
+
+    /// Executes a call of Consul's API, unless it is a copy of an earlier one (guarantee U-1). The result goes into the news.
+    fn perform_for_consul(
+        &mut self,
+        consul::Call { origin, operation }: consul::Call,
+        conditions: Option<&Conditions>,
+        caller: &Caller,
+        Changes { events, effects, consul: news }: &mut Changes<'_>,
+    ) {
+        let is_first = self.open_consul().senders.admit(origin.sender, origin.number, origin.settled);
+        if !is_first && !planted::is(planted::Bug::ConsulCallRepeated) {
+            return;
+        }
+        let result = match conditions.map(|conditions| self.check_token(conditions)) {
+            Some(Err(revoked)) => Err(revoked.into()),
+            _ => self.call_consul(operation, &caller.principal, &mut news.keys, |state, command| {
+                let changes = &mut Changes { events, effects, consul: &mut consul::News::default() };
+                Ok(state.perform(Op::Plain(command), None, caller, changes).map(drop)?)
+            }),
+        };
+        if news.sender == Some(origin.sender) {
+            news.replies.push((origin.number, result));
         }
     }
 
@@ -377,8 +425,8 @@ impl State {
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => Ok(()),
-            Op::NoteMembers(_) if self.version >= crate::version::EMBARGO_VERSION => Ok(()),
-            Op::NoteMembers(_) => Err(Refusal::invalid("this command needs cell version 7")),
+            Op::NoteMembers(_) | Op::Consul(_) if self.version >= crate::version::EMBARGO_VERSION => Ok(()),
+            Op::NoteMembers(_) | Op::Consul(_) => Err(Refusal::invalid("this command needs cell version 7")),
         }
     }
 
@@ -389,7 +437,7 @@ impl State {
         caller: &Caller,
         changes: &mut Changes<'_>,
     ) -> Response {
-        let Changes { events, effects } = changes;
+        let Changes { events, effects, .. } = changes;
         Ok(match op {
             Op::Plain(Command::Txn(txn)) => Reply::Plain(txn.apply(self, caller, events)?),
             Op::Plain(Command::OpenNode(open)) => self.open(open, options, caller, events)?,
@@ -397,6 +445,9 @@ impl State {
             Op::WriteMap(write) => Reply::Plain(write.apply(self, events)?),
             Op::Mirror(command) => self.apply_to_mirror(*command, &caller.principal, events, effects)?,
             Op::MalformedMirror => return Err(mirror::malformed().into()),
+            Op::Consul(_) => {
+                return Err(Refusal::invalid("a call of Consul has no session and no key").into());
+            }
             Op::SetCapacity(set) => {
                 set.apply(self);
                 Reply::DONE

@@ -398,6 +398,11 @@ pub fn decode_touching(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
         let Decoded { request, tagged, .. } = Decoded::new(framed, index)?;
         match tagged.as_deref() {
             None => touching.push(request),
+            Some(Op::Consul(call)) => {
+                if let crate::consul::Operation::Edit(edit) = &call.operation {
+                    touching.push(Request { command: edit.command(), ..request });
+                }
+            }
             Some(
                 Op::SetCapacity(_)
                 | Op::RevokeSession(_)
@@ -445,7 +450,7 @@ fn decode_list<T: serde::de::DeserializeOwned>(encoded: &[u8]) -> Result<Vec<T>,
 }
 
 /// Splits a sequence of `count` requests; nothing may follow them.
-fn run(count: usize, mut rest: &[u8]) -> Result<Vec<&[u8]>, BatchError> {
+pub(crate) fn run(count: usize, mut rest: &[u8]) -> Result<Vec<&[u8]>, BatchError> {
     // Limits the capacity to what is possible, because a wrong count must not reserve memory.
     let mut requests = Vec::with_capacity(count.min(rest.len() / LENGTH_BYTES));
     for index in 0..count {
@@ -508,8 +513,8 @@ impl Decoded {
             return Err(bad(format!("{} bytes follow it", rest.len())));
         }
         check_rules(&request, index)?;
-        let has_keys =
-            matches!(request.command, Command::Keyspace(_)) || matches!(tagged.as_deref(), Some(Op::Move(_)));
+        let has_keys = matches!(request.command, Command::Keyspace(_))
+            || matches!(tagged.as_deref(), Some(Op::Move(_) | Op::Consul(_)));
         check_length_of(has_keys, encoded.len())?;
         Ok(Decoded { request, conditions, tagged })
     }

@@ -119,7 +119,7 @@ impl State {
                 conditions.mounted.iter().try_for_each(|path| check_mounted(self, path))?;
                 Ok(self.check_created_by(conditions, op, caller)?)
             }
-            Op::Mirror(_) | Op::MalformedMirror => self.check_token(conditions),
+            Op::Mirror(_) | Op::MalformedMirror | Op::Consul(_) => self.check_token(conditions),
             // The leader sends these for no client.
             Op::SetCapacity(_)
             | Op::NameHistory { .. }

@@ -86,6 +86,7 @@ impl Request {
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
             | Op::NoteMembers(_)
+            | Op::Consul(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => identity,

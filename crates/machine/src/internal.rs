@@ -3,7 +3,7 @@
 //! **Unstable.** This is not part of the public API. Anything here can change or disappear in any release, unless the
 //! crate root also exports it.
 
-pub use crate::apply::respond;
+pub use crate::apply::{respond, respond_with_news};
 pub use crate::batch::{
     LogEntry, append_to_run, check_requests, decode_outcomes, decode_requests, decode_responses,
     decode_touching, encode_outcomes, encode_responses, encode_tagged, max_batch_bytes, only_renews, revokes,
@@ -46,4 +46,10 @@ pub mod moving {
     pub use crate::keyspace::link::{InCharge, Link, Phase};
     pub use crate::keyspace::move_cause::MoveCause;
     pub use crate::state::{Consequence, Move, MoveStep, in_charge};
+}
+
+/// The table behind Consul's API.
+pub mod consul {
+    pub use crate::consul::*;
+    pub use crate::consul_rules::{Rights, table};
 }

@@ -42,6 +42,7 @@ impl State {
         self.handles_belong_to_sessions()?;
         self.locks_belong_to_nodes()?;
         self.quotas_are_counted()?;
+        self.consul.iter().try_for_each(|table| table.check())?;
         self.declarations_belong_to_sessions()?;
         self.lapses_belong_to_sessions()?;
         self.keys_expire_in_order("idempotency key", &self.keys)?;
@@ -51,7 +52,8 @@ impl State {
     /// Checks the nodes that a batch changed, and sometimes the whole state. A violated invariant ends the
     /// process, because a wrong state must not be used for answers.
     pub(crate) fn assert_invariants_after(&self, events: &[Event]) {
-        let keys = self.key_count() + self.session_nonce_count();
+        let of_consul = self.consul.as_ref().map_or(0, |table| table.keys.rows.len());
+        let keys = self.key_count() + self.session_nonce_count() + of_consul;
         let size = self.node_count() + self.session_count() + self.kept_answer_count() + keys;
         let first = events.first().map_or(self.revision(), |event| event.revision - 1);
         let passed = first / REVISIONS_BETWEEN_FULL_CHECKS != self.revision() / REVISIONS_BETWEEN_FULL_CHECKS;

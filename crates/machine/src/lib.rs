@@ -52,6 +52,8 @@ mod lock;
 mod declarations;
 mod timeline;
 pub mod keyspace;
+#[allow(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs, reason = "internal")]
+mod consul;
 mod history;
 mod state;
 mod caller;
@@ -65,6 +67,8 @@ mod disguise;
 mod tagged;
 mod ownership;
 mod permissions;
+#[allow(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs, reason = "internal")]
+mod consul_rules;
 #[doc(hidden)]
 pub mod caching;
 mod conditions;

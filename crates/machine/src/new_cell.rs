@@ -1,5 +1,7 @@
 //! Turns a copy of a state into the state of a new cell, although the old cell may have gone further.
 
+use std::sync::Arc;
+
 use crate::keys::Keys;
 use crate::state::counts::{CHANGES_PER_MS, COUNT_GAP};
 use crate::timeline::Timelines;
@@ -73,6 +75,9 @@ impl State {
         let continued = self.keyspace.begin_new_cell(moves.then_some(count as i64), random, self.time_ms);
         continued.map_err(|error| Refusal::invalid(error.to_string()))?;
         self.count_keyspace();
+        if let Some(table) = self.consul.take() {
+            self.set_consul(Arc::new(Arc::unwrap_or_clone(table).continued_at(count)));
+        }
         self.renumber(&Path::root(), count);
         self.sessions.opened = count;
         self.handles.opened = count;

@@ -6,7 +6,7 @@ use crate::map_change::WriteMap;
 use crate::mirror::{MirrorCommand, NoteProgress};
 use crate::state::{LiftFence, Move, NoteMembers};
 use crate::timeline::BeginTimeline;
-use crate::{Command, RaiseVersion};
+use crate::{Command, RaiseVersion, consul};
 
 /// Everything that a request can ask for. Unlike the released [`Command`], this type can get more variants. Code that
 /// decides something about a request matches on it without a wildcard, so the compiler asks about each new variant.
@@ -34,4 +34,5 @@ pub(crate) enum Op<C = Command> {
     NoteProgress(Box<NoteProgress>),
     Move(Box<Move>),
     NoteMembers(NoteMembers),
+    Consul(Box<consul::Call>),
 }

@@ -167,10 +167,18 @@ pub enum Bug {
     TakeOverKeepsInstances,
     /// A data folder that the cell has replaced takes part again.
     EarlierFolderVotes,
+    /// A session of Consul acquires a key that another one holds.
+    ConsulLockStolen,
+    /// The deletion of one of Consul's keys does not count for the index.
+    ConsulIndexFalls,
+    /// A change does not wake the blocking queries for its prefixes.
+    ConsulWaiterSleeps,
+    /// A call of Consul that is sent again after an election is done twice.
+    ConsulCallRepeated,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 78] = [
+pub const ALL: [(Bug, &str); 82] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
@@ -249,6 +257,10 @@ pub const ALL: [(Bug, &str); 78] = [
     (Bug::TakeOverKeepsInstances, "take-over-keeps-instances"),
     (Bug::AbandonedCellServes, "abandoned-cell-serves"),
     (Bug::EarlierFolderVotes, "earlier-folder-votes"),
+    (Bug::ConsulLockStolen, "consul-lock-stolen"),
+    (Bug::ConsulIndexFalls, "consul-index-falls"),
+    (Bug::ConsulWaiterSleeps, "consul-waiter-sleeps"),
+    (Bug::ConsulCallRepeated, "consul-call-repeated"),
 ];
 
 #[cfg(feature = "planted")]

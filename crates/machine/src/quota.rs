@@ -105,6 +105,8 @@ pub(crate) struct Quotas {
     /// The size of the keyspace, which counts towards the quota of the root.
     pub(crate) keyspace_bytes: u64,
     pub(crate) keyspace_keys: u64,
+    /// The same for Consul's table.
+    pub(crate) consul_bytes: u64,
     /// The length of all paths.
     path_bytes: u64,
     /// The part of the capacity that sessions, handles and kept answers take.
@@ -129,7 +131,7 @@ impl Quotas {
 
     /// How much counts towards the quota of the root.
     pub(crate) fn of_root(&self) -> Usage {
-        self.cell.plus(Usage { nodes: 0, bytes: self.keyspace_bytes })
+        self.cell.plus(Usage { nodes: 0, bytes: self.keyspace_bytes + self.consul_bytes })
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::consul::{Entry, Row};
 use crate::keyspace::Version;
 use crate::node::{Kind, Node};
 use crate::{Path, State};
@@ -25,16 +26,17 @@ const ARC_BYTES: usize = 16;
 pub struct Movable {
     address: usize,
     bytes: usize,
-    part: Part<Path, (Bytes, i64, u64)>,
+    part: Part<Path, (Bytes, i64, u64), Arc<str>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Part<P, V> {
+enum Part<P, V, K> {
     Node(P),
     Name(P),
     Contents(P),
     Version(V),
     Value(V),
+    ConsulValue(K),
 }
 
 impl Movable {
@@ -79,6 +81,7 @@ impl State {
             if page_of(address, bytes).is_some_and(|page| pages.contains_key(&page)) {
                 let part = match part {
                     Part::Node(path) => Part::Node(path.clone()),
+                    Part::ConsulValue(key) => Part::ConsulValue(Arc::clone(key)),
                     Part::Name(path) => Part::Name(path.clone()),
                     Part::Contents(path) => Part::Contents(path.clone()),
                     Part::Version(it) => Part::Version((it.key.clone(), it.revision, it.index)),
@@ -109,6 +112,13 @@ impl State {
                     file.relocate();
                 }
             }
+            Part::ConsulValue(key) => {
+                if let Some(Row::Live(entry)) =
+                    self.consul.as_mut().and_then(|it| Arc::make_mut(it).keys.rows.get_mut(&key))
+                {
+                    *entry = Arc::new(Entry { value: Bytes::copy_from_slice(&entry.value), ..**entry });
+                }
+            }
             Part::Version((key, revision, index)) => {
                 self.keyspace.store.relocate(&key, (revision, index), Bytes::clone)
             }
@@ -118,7 +128,10 @@ impl State {
         }
     }
 
-    fn visit_blocks<'a>(&'a self, mut visit: impl FnMut(usize, usize, Part<&'a Path, &'a Version>)) {
+    fn visit_blocks<'a>(
+        &'a self,
+        mut visit: impl FnMut(usize, usize, Part<&'a Path, &'a Version, &'a Arc<str>>),
+    ) {
         let mut block = |address: usize, length: usize, part| {
             if length > 0 {
                 visit(address, block_bytes(length), part);
@@ -129,6 +142,11 @@ impl State {
             block(path.as_str().as_ptr().addr(), ARC_BYTES + path.as_str().len(), Part::Name(path));
             if let Kind::File(file) = &node.kind {
                 block(file.contents().as_ptr().addr(), file.contents().len(), Part::Contents(path));
+            }
+        }
+        for (key, row) in self.consul.iter().flat_map(|table| &table.keys.rows) {
+            if let Row::Live(entry) = row {
+                block(entry.value.as_ptr().addr(), entry.value.len(), Part::ConsulValue(key));
             }
         }
         let store = self.keyspace.store();

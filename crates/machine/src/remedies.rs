@@ -1,13 +1,21 @@
 //! The requests that an operator needs when the disks are full, and for which the log keeps a reserve (guarantee G-8).
 
-use crate::batch::decode_requests;
+use crate::batch::{Decoded, run};
 use crate::keyspace::{Operation, Step};
+use crate::op::Op;
 use crate::quota::Claim;
-use crate::{Command, Request};
+use crate::{Command, Request, consul};
 
 /// Whether all requests of an encoded sequence delete data, limit it, or change who may write it.
 pub fn are_remedies(count: usize, requests: &[u8]) -> bool {
-    decode_requests(count, requests).is_ok_and(|requests| requests.iter().all(is_remedy))
+    let helps = |Decoded { request, tagged, .. }| match tagged.as_deref() {
+        None => is_remedy(&request),
+        Some(Op::Consul(call)) => {
+            matches!(&call.operation, consul::Operation::Txn(steps) if steps.iter().all(|step| step.verb.deletes()))
+        }
+        Some(_) => false,
+    };
+    run(count, requests).is_ok_and(|all| all.iter().all(|it| Decoded::new(it, 0).is_ok_and(helps)))
 }
 
 fn is_remedy(request: &Request) -> bool {

@@ -22,6 +22,7 @@
 //! records           revoked sessions and lapses of leases, from version 6 on: see `lapses.rs`
 //! records           the former holders of locks, from version 6 on: see `former_holders.rs`
 //! records           all that later versions add, from version 7 on: see `additions.rs`
+//! records           Consul's table, if it is open: see `consul.rs`
 //! digest   u64 LE   XXH3-64 of all bytes before
 //! ```
 //!
@@ -36,6 +37,7 @@ mod past;
 mod lapses;
 mod former_holders;
 mod additions;
+mod consul;
 mod tables;
 mod summary;
 
@@ -252,6 +254,7 @@ impl State {
         if self.version >= EMBARGO_VERSION {
             additions::write(self, &mut records)?;
         }
+        self.consul.iter().try_for_each(|table| consul::write(table, &mut records))?;
         records.finish()
     }
 
@@ -372,6 +375,8 @@ impl State {
             locks.former_holders = former_holders::read(&mut records)?;
         }
         let additions = additions::read(&mut records, rules.version)?;
+        let has_table = additions.contains(&additions::Addition::Consul);
+        let table = has_table.then(|| consul::read(&mut records, &mut outdated)).transpose()?;
         records.check_digest()?;
         let Counts { time_ms, highest_term, .. } = counts;
         let mut state = State {
@@ -394,6 +399,7 @@ impl State {
             // The rest is derived from internal files.
             ..State::new()
         };
+        table.into_iter().for_each(|table| state.set_consul(table.into()));
         state.follow_root_generation();
         state.load_internal_files().map_err(|broken| SnapshotError::Impossible { broken })?;
         additions::restore(&mut state, additions).map_err(|broken| SnapshotError::Impossible { broken })?;

@@ -68,6 +68,7 @@ pub struct State {
     /// The keys for opening sessions.
     pub(crate) nonces: Keys,
     pub(crate) keyspace: Keyspace,
+    pub(crate) consul: Option<Arc<crate::consul::Table>>,
     pub(crate) declarations: Declarations,
     /// The time of the cell: the latest that a leader stamped, so it never goes back.
     pub(crate) time_ms: u64,
@@ -127,6 +128,7 @@ impl State {
             keys: Keys::of_callers(),
             nonces: Keys::of_openings(),
             keyspace: Keyspace::default(),
+            consul: None,
             declarations: Declarations::default(),
             time_ms: 0,
             highest_term: 0,

@@ -11,13 +11,13 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::Identity;
 use crate::capacity::SetCapacity;
 use crate::command::{RecordLapses, RevokeSession, SetSpare};
 use crate::mirror::NoteProgress;
 use crate::op::Op;
 use crate::state::{LiftFence, Move, NoteMembers};
 use crate::timeline::BeginTimeline;
+use crate::{Identity, consul};
 
 /// From this cell version on, a request may have a tagged command.
 pub(crate) const TAGGED_VERSION: u32 = 6;
@@ -67,6 +67,10 @@ impl Tagged for NoteMembers {
     const TAG: u32 = 9;
 }
 
+impl Tagged for consul::Call {
+    const TAG: u32 = 10;
+}
+
 type Decoder = fn(&[u8]) -> Result<Op, String>;
 
 /// The commands that this binary knows. Each row is `(T::TAG, |bytes| arguments(bytes).map(Op::…))`.
@@ -80,6 +84,7 @@ const COMMANDS: &[(u32, Decoder)] = &[
     (Move::TAG, |bytes| arguments(bytes).map(|step| Op::Move(Box::new(step)))),
     (SetCapacity::TAG, |bytes| arguments(bytes).map(Op::SetCapacity)),
     (NoteMembers::TAG, |bytes| arguments(bytes).map(Op::NoteMembers)),
+    (consul::Call::TAG, |bytes| arguments(bytes).map(|call| Op::Consul(Box::new(call)))),
     #[cfg(test)]
     (tests::Probe::TAG, |bytes| {
         arguments(bytes).map(|tests::Probe(it)| Op::SetCapacity(SetCapacity::decode(it)))
@@ -107,7 +112,7 @@ pub(crate) fn encode<T: Tagged>(identity: &Identity, command: &T) -> Result<Vec<
 
 /// Whether a command may be as large as a call of the keyspace.
 pub(crate) fn is_large<T: Tagged>(_: &T) -> bool {
-    T::TAG == Move::TAG
+    [Move::TAG, consul::Call::TAG].contains(&T::TAG)
 }
 
 /// The sender of an encoded request and the bytes of its command, if that is tagged.

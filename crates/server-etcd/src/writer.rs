@@ -5,7 +5,6 @@
 //! reply finds its write here even by a serializable read, as with etcd. The exception is a renewal that this replica is slow to
 //! apply: the leader's outcome answers it, so that a lease does not depend on the disk of one follower.
 
-use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -14,11 +13,11 @@ use std::time::Duration;
 use bramah_cell::internal::{Responses, submit};
 use bramah_etcd::Status;
 use bramah_machine::internal::Renewal;
-use bramah_machine::keyspace::{Applied, Call, Error, MAX_CALL_BYTES, Operation, Origin, Reply};
+use bramah_machine::keyspace::{Applied, Call, Error, MAX_CALL_BYTES, Operation, Reply};
 use bramah_machine::{Command, HISTORY_VERSION, Identity, Request, State};
-use bramah_server_front::admission::Submission;
 use bramah_server_front::calls::Front;
 use bramah_server_front::etcd::CALL_LIMIT;
+use bramah_server_front::numbered_calls::{NumberedCalls, Unsent};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -56,14 +55,9 @@ pub(crate) struct Writer {
 
 #[derive(Default)]
 struct Calls {
-    /// The calls from the oldest one without a reply on.
-    waiting: VecDeque<Option<Waiting>>,
-    /// The number of the call before these. Numbers begin at 1.
-    settled: u64,
+    numbered: NumberedCalls<Waiting>,
     writes: usize,
     renewals: usize,
-    /// The newest calls, which are not submitted yet.
-    unsent: Submission<()>,
 }
 
 struct Waiting {
@@ -77,37 +71,12 @@ struct Waiting {
 }
 
 impl Calls {
-    fn next_number(&self) -> u64 {
-        self.settled + 1 + self.waiting.len() as u64
-    }
-
-    /// The calls without a reply, the oldest first.
-    fn numbered(&self) -> impl Iterator<Item = (u64, &Waiting)> {
-        (self.settled + 1..).zip(&self.waiting).filter_map(|(number, place)| Some((number, place.as_ref()?)))
-    }
-
     fn count_of(&mut self, is_renewal: bool) -> &mut usize {
         if is_renewal { &mut self.renewals } else { &mut self.writes }
     }
 
-    fn place(&mut self, number: u64) -> Option<&mut Option<Waiting>> {
-        self.waiting.get_mut(number.checked_sub(self.settled + 1)? as usize)
-    }
-
     fn take(&mut self, number: u64) -> Option<Waiting> {
-        let waiting = self.place(number)?.take()?;
-        *self.count_of(waiting.is_renewal) -= 1;
-        while self.waiting.pop_front_if(|place| place.is_none()).is_some() {
-            self.settled += 1;
-        }
-        Some(waiting)
-    }
-
-    /// The calls that are not submitted, with their numbers.
-    fn take_unsent(&mut self) -> (Submission<()>, Range<u64>) {
-        let (requests, next) = (std::mem::take(&mut self.unsent), self.next_number());
-        let numbers = next - requests.calls.len() as u64..next;
-        (requests, numbers)
+        self.numbered.take(number).inspect(|waiting| *self.count_of(waiting.is_renewal) -= 1)
     }
 }
 
@@ -134,7 +103,7 @@ impl Writer {
         if *calls.count_of(is_renewal) >= limit {
             return Err(Error::TooManyRequests.into());
         }
-        let origin = Origin { sender: self.sender, number: calls.next_number(), settled: calls.settled };
+        let origin = calls.numbered.origin(self.sender);
         let command = Command::Keyspace(Box::new(Call { origin, token: caller.token.clone(), operation }));
         let request =
             Request { identity: Identity::sessionless(caller.identity.principal.clone(), None), command };
@@ -142,19 +111,12 @@ impl Writer {
         if encoded.len() > MAX_CALL_BYTES && version() < HISTORY_VERSION {
             return Err(Error::TooLarge.into());
         }
-        let full = (!calls.unsent.has_room(&encoded)).then(|| calls.take_unsent());
-        if calls.unsent.push(&request, &encoded, ()) == 0 {
+        let ((reply, awaited), deadline) = (oneshot::channel(), Instant::now() + CALL_LIMIT);
+        let waiting = Waiting { reply, deadline, is_renewal, is_upkeep, renewed: None, audited };
+        let (full, is_first) = calls.numbered.push(&encoded, waiting);
+        if is_first {
             self.unsent.notify_one();
         }
-        let ((reply, awaited), deadline) = (oneshot::channel(), Instant::now() + CALL_LIMIT);
-        calls.waiting.push_back(Some(Waiting {
-            reply,
-            deadline,
-            is_renewal,
-            is_upkeep,
-            renewed: None,
-            audited,
-        }));
         *calls.count_of(is_renewal) += 1;
         drop(calls);
         if let Some(full) = full {
@@ -170,12 +132,12 @@ impl Writer {
         loop {
             self.unsent.notified().await;
             tokio::task::yield_now().await;
-            let unsent = self.calls.lock().take_unsent();
+            let unsent = self.calls.lock().numbered.take_unsent();
             self.submit(unsent);
         }
     }
 
-    fn submit(self: &Arc<Self>, (requests, numbers): (Submission<()>, Range<u64>)) {
+    fn submit(self: &Arc<Self>, (requests, numbers): Unsent) {
         if requests.is_empty() {
             return;
         }
@@ -186,7 +148,7 @@ impl Writer {
             Ok(outcomes) => writer.note_renewals(numbers, outcomes),
             Err(error) => writer.fail(&mut writer.calls.lock(), numbers, &failures::of_proposal(&error)),
         };
-        submit(&self.front.cell, requests.requests, deadline, Box::new(done));
+        submit(&self.front.cell, requests, deadline, Box::new(done));
     }
 
     /// Fails those of these calls that still wait.
@@ -201,7 +163,7 @@ impl Writer {
         let mut calls = None;
         for (number, outcome) in numbers.zip(outcomes.list) {
             if let Some(Renewal { ttl, revision, .. }) = outcome.as_ref().ok().and_then(Renewal::of)
-                && let Some(Some(waiting)) = calls.get_or_insert_with(|| self.calls.lock()).place(number)
+                && let Some(waiting) = calls.get_or_insert_with(|| self.calls.lock()).numbered.get_mut(number)
             {
                 waiting.renewed = Some((ttl, revision));
             }
@@ -212,7 +174,7 @@ impl Writer {
     pub(crate) fn deliver_late_renewals(&self) {
         let late = Instant::now() + CALL_LIMIT - LOCAL_REPLY_LIMIT;
         let calls = self.calls.lock();
-        let waiting = calls.numbered().take_while(|(_, call)| call.deadline <= late);
+        let waiting = calls.numbered.iter().take_while(|(_, call)| call.deadline <= late);
         let replies = waiting.filter_map(|(number, call)| {
             let (ttl, revision) = call.renewed?;
             Some((number, Ok(Applied { revision, reply: Reply::Lease(ttl) })))
@@ -247,17 +209,14 @@ impl Writer {
 
     #[cfg(test)]
     pub(crate) fn under_way(&self) -> usize {
-        self.calls.lock().waiting.iter().flatten().count()
+        self.calls.lock().numbered.iter().count()
     }
 
     /// Fails the calls that are overdue. The leader may have done one whose entry never arrives here, or arrives within a
     /// snapshot.
     pub(crate) fn expire(&self) {
         let (now, mut calls) = (Instant::now(), self.calls.lock());
-        let overdue = calls.numbered().take_while(|(_, call)| call.deadline <= now).last();
-        if let Some((last, _)) = overdue {
-            let numbers = calls.settled + 1..last + 1;
-            self.fail(&mut calls, numbers, &Status::TIMED_OUT);
-        }
+        let overdue = calls.numbered.overdue(|call| call.deadline <= now);
+        self.fail(&mut calls, overdue, &Status::TIMED_OUT);
     }
 }

@@ -22,6 +22,8 @@ pub enum Entrance {
     Clients,
     /// The setting `etcd.listen`.
     Etcd,
+    /// The setting `consul.listen`.
+    Consul,
 }
 
 impl Connection {

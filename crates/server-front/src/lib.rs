@@ -22,6 +22,8 @@ pub mod encryption;
 pub mod warnings;
 pub mod metrics;
 pub mod keep_alive_batcher;
+pub mod numbered_calls;
+pub mod expiry;
 pub mod expected_cell;
 pub mod dns_directory;
 pub mod connection;

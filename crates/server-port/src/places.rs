@@ -33,10 +33,15 @@ const OWN_DESCRIPTORS: usize = 192;
 
 /// The number of connections that leaves the replica its own file descriptors, and at most `wanted`.
 pub fn within_descriptors(wanted: usize) -> usize {
+    beside_others(wanted, 0)
+}
+
+/// The same if other ports may take this many descriptors.
+pub(crate) fn beside_others(wanted: usize, taken: usize) -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
     let own = (limit / 8).clamp(OWN_DESCRIPTORS, 4 * OWN_DESCRIPTORS);
-    let possible = limit.saturating_sub(Places::to_accept(own)).max(RESERVE);
+    let possible = limit.saturating_sub(Places::to_accept(own)).saturating_sub(taken).max(RESERVE);
     if possible < wanted {
         tracing::warn!(
             "the limit of {limit} open files allows only {possible} client connections instead of {wanted}: raise it with \
@@ -89,6 +94,11 @@ impl Places {
             reserve: places(RESERVE),
             silent: Arc::default(),
         }
+    }
+
+    /// Places that may all speak HTTP/1.1.
+    pub(crate) fn for_http1(max_connections: usize) -> Places {
+        Places { http1: Arc::new(Semaphore::new(max_connections)), ..Places::of(max_connections) }
     }
 
     /// How many connections to accept.

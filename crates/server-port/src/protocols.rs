@@ -50,10 +50,14 @@ pub(crate) struct Protocols {
 }
 
 impl Protocols {
-    pub(crate) fn new(services: Services) -> Arc<Protocols> {
+    /// An HTTP/1.1 client must send the head of its next request within `idle_limit`.
+    pub(crate) fn new(services: Services, idle_limit: Duration) -> Arc<Protocols> {
         let mut settings = Builder::new(TokioExecutor::new());
-        // With a timer, the head of each request has a time limit.
-        settings.http1().timer(TokioTimer::new()).max_buf_size(HTTP1_BUFFER_BYTES);
+        settings
+            .http1()
+            .timer(TokioTimer::new())
+            .header_read_timeout(idle_limit)
+            .max_buf_size(HTTP1_BUFFER_BYTES);
         settings
             .http2()
             // gRPC has no use for it, and `Services` adds it to other responses.

@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use bramah_server_front::admission::SLOW_CLIENT_LIMIT;
 use bramah_server_front::calls::Front;
 use bramah_server_front::connection::{Connection, Entrance};
 use bramah_server_front::metrics::Traffic;
@@ -15,9 +17,14 @@ use tokio::task::JoinSet;
 use tonic::transport::server::Connected;
 
 use crate::connection::ClientConnection;
-use crate::places::Places;
+use crate::places::{Places, beside_others};
 use crate::protocols::Protocols;
 use crate::services::Services;
+
+/// About how much memory an HTTP/1.1 connection takes while its request waits.
+const HTTP1_BYTES: usize = 24 << 10;
+/// Consul closes no idle connection, so many of its clients fail when a connection in their pool was closed.
+const CONSUL_IDLE_LIMIT: Duration = Duration::from_secs(3_600);
 
 /// A listening port, and what it leads to.
 #[allow(clippy::exhaustive_structs, reason = "the crate is unstable")]
@@ -40,7 +47,7 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// `max_connections` applies to all ports together.
+    /// `max_connections` applies to all ports together, except Consul's.
     pub fn new(front: Arc<Front>, max_connections: usize, trusted_proxies: Vec<IpAddr>) -> Ports {
         let (places, traffic) = (Places::of(max_connections), Arc::default());
         Ports { front, max_connections, trusted_proxies, places, traffic }
@@ -67,21 +74,30 @@ impl Ports {
     ) -> BoxFuture<'static, ()> {
         let Ports { front, max_connections, trusted_proxies, places, traffic } = self;
         let accept = |Door { entrance, listener, protocols }| {
+            // Each blocking query of Consul holds a connection, so that port has places of its own.
+            let (places, most, idle_limit) = match entrance {
+                Entrance::Clients | Entrance::Etcd => (places.clone(), max_connections, SLOW_CLIENT_LIMIT),
+                Entrance::Consul => {
+                    let (budget, ..) = front.admission.memory.figures();
+                    let most = beside_others(budget / HTTP1_BYTES, Places::to_accept(max_connections));
+                    (Places::for_http1(most), most, CONSUL_IDLE_LIMIT)
+                }
+            };
             let (front, trusted_proxies) = (Arc::clone(&front), trusted_proxies.clone());
-            let protocols = Protocols::new(Services { front, protocols, trusted_proxies });
-            let incoming = transport::incoming_callers(listener, Places::to_accept(max_connections));
-            incoming.map(move |accepted| (accepted, entrance, Arc::clone(&protocols))).boxed()
+            let protocols = Protocols::new(Services { front, protocols, trusted_proxies }, idle_limit);
+            let incoming = transport::incoming_callers(listener, Places::to_accept(most));
+            incoming.map(move |accepted| (accepted, entrance, Arc::clone(&protocols), places.clone())).boxed()
         };
         let incoming = stream::select_all(doors.into_iter().map(accept));
         Box::pin(async move {
             let (mut incoming, mut connections) = (incoming.take_until(stopping), JoinSet::new());
-            while let Some((accepted, entrance, protocols)) = incoming.next().await {
+            while let Some((accepted, entrance, protocols, places)) = incoming.next().await {
                 let Ok(stream) = accepted else { continue };
                 let caller = stream.connect_info();
                 let certified = front.authenticator.certified(caller.certificate.as_deref());
                 let memory = front.admission.memory.share();
                 let client = Connection { remote: caller.remote, certified, memory, entrance };
-                let stream = ClientConnection::new(stream, places.clone(), Arc::clone(&traffic));
+                let stream = ClientConnection::new(stream, places, Arc::clone(&traffic));
                 connections.spawn(protocols.serve(stream, client));
                 while connections.try_join_next().is_some() {}
             }

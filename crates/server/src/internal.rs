@@ -2,3 +2,5 @@
 
 pub use bramah_server_etcd::limit_history;
 pub use bramah_server_front::process::memory_limit::memory_limit_of;
+
+pub use crate::replica::start_with_consul;

@@ -18,6 +18,7 @@ pub use bramah_server_backups::{
     BackupSchedule, BackupStore, BackupTarget, Deletion, Rebuilt, Span, Store, StoredBackup, StoredHistory,
     Verified,
 };
+pub use bramah_server_consul::{ConsulOptions, IpNet};
 pub use bramah_server_etcd::EtcdOptions;
 pub use bramah_server_front::audit::AuditOptions;
 pub use bramah_server_front::encryption::PortTls;

@@ -1,5 +1,7 @@
 //! What the other crates of Bramah need from this one. **It is unstable:** any release may change or remove any of it.
 
+#[cfg(feature = "probes")]
+pub use crate::probes::{ProbeError, probe_grpc, probe_http};
 use crate::v1::failure::{Code, Reason};
 use crate::v1::{Failure, OpenSession};
 

@@ -63,5 +63,7 @@ pub mod grpc_health {
 pub mod election;
 pub mod sequencer;
 pub mod diagnosis;
+#[cfg(feature = "probes")]
+mod probes;
 #[doc(hidden)]
 pub mod internal;

@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bramah_server::{CertificateFiles, Member, PortTls, Server, ServerConfig, ServerOptions, Tuning};
+use bramah_server::{CertificateFiles, Member, PortTls, Server, ServerConfig, ServerOptions, Tuning, dns};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -63,13 +63,19 @@ pub async fn run(shared: &Shared, args: DevArgs) -> Result<(), Failure> {
     options.etcd.progress_interval = args.etcd_progress_interval;
     options.etcd.listen = args.etcd_listen.clone().or_else(|| free_etcd_address(first, ETCD_ADDRESS));
     let etcd_address = options.etcd.listen.clone().unwrap_or_else(|| first.clients(1));
+    options.consul.listen.clone_from(&args.consul_listen);
+    options.consul.check_networks.clone_from(&args.consul_check_networks);
+    let mut dns = args.dns_listen.map(|address| dns::Settings {
+        listen: vec![address],
+        ..dns::Settings::new(&first.name, "internal")
+    });
     let mut servers = Vec::new();
     for cell in &cells {
         for replica in 1..=cell.replicas {
             let token_key_file = args.token_key_file.clone();
-            let config = ServerConfig { token_key_file, ..config(cell, replica) };
+            let config = ServerConfig { token_key_file, dns: dns.take(), ..config(cell, replica) };
             servers.push(Server::start_with(config, options.clone()).await?);
-            options.etcd.listen = None;
+            (options.etcd.listen, options.consul.listen) = (None, None);
         }
     }
     several::introduce(&args.data, &cells, authority).await?;
@@ -79,12 +85,22 @@ pub async fn run(shared: &Shared, args: DevArgs) -> Result<(), Failure> {
         "data": args.data,
         "ca_file": authority,
         "etcd_address": etcd_address,
+        "consul_address": args.consul_listen,
+        "dns_address": servers[0].dns_addresses().first(),
         "cells": Vec::from_iter(cells.iter().map(|cell| json!({ "cell": cell.name, "addresses": cell.addresses() }))),
     });
     let text = match cells.len() {
         1 => greeting(&args.data, &first.addresses(), &etcd_address, authority),
         _ => several::greeting(&args.data, &cells, authority),
     };
+    let others = [
+        ("Consul's API", args.consul_listen),
+        ("DNS", servers[0].dns_addresses().first().map(ToString::to_string)),
+    ];
+    let text = text
+        + &String::from_iter(
+            others.into_iter().filter_map(|(what, at)| Some(format!("\n{what} is at {}.", at?))),
+        );
     Printer { json: shared.is_json() }.answer(text, answer)?;
 
     signals.next().await;

@@ -15,6 +15,7 @@ pub mod dev;
 mod cell_proxy;
 mod route_certificates;
 pub mod proxy;
+pub mod agent;
 mod progress;
 mod large_tree;
 pub mod tree;

@@ -11,6 +11,7 @@ mod encryption;
 mod callers;
 mod telemetry;
 pub mod etcd;
+pub mod consul;
 mod reach;
 pub mod page;
 
@@ -123,6 +124,7 @@ impl Settings {
         };
         let mut options = encryption::options(&values)?;
         telemetry::add_to(&mut options, &values)?;
+        options.consul = consul::options(&values)?;
         options.etcd = etcd::options(&values)?;
         if values.get("memory_limit").is_some() {
             options.memory_limit = Some(values.parse("memory_limit", value::memory_limit)?);

@@ -263,6 +263,24 @@ pub const SETTINGS: &[Setting] = &[
         help: "Rate limits at this replica for principals and etcd users, in requests per second, such as batch=100,anonymous=10,*=5000. Superusers and keep-alives are exempt",
     },
     Setting {
+        key: "consul.listen",
+        kind: Kind::Address,
+        default: Default::Derived("off"),
+        help: "Address to listen on for Consul's HTTP API, such as 0.0.0.0:8500, with the TLS settings of the client port. It also adds the zone `consul` to `dns.listen`",
+    },
+    Setting {
+        key: "consul.datacenter",
+        kind: Kind::Text,
+        default: Default::Value("dc1"),
+        help: "Name of the datacenter in Consul's API and DNS names. Use the same on all replicas",
+    },
+    Setting {
+        key: "consul.check_networks",
+        kind: Kind::List,
+        default: Default::Derived("none"),
+        help: "Networks that the cell's health checks may reach besides the address that has registered them, such as 10.0.0.0/8. Use the same on all replicas",
+    },
+    Setting {
         key: "etcd.listen",
         kind: Kind::Address,
         default: Default::Derived("only the client port"),

@@ -3,7 +3,7 @@
 use super::table::{SETTINGS, Setting};
 
 /// Each topic with the beginnings of its keys. A setting belongs to the longest one that fits.
-const TOPICS: [(&str, &[&str]); 10] = [
+const TOPICS: [(&str, &[&str]); 11] = [
     (
         "Cell and members",
         &["cell", "replica", "members", "bootstrap", "join", "replace", "hold_version", "mirror_"],
@@ -16,6 +16,7 @@ const TOPICS: [(&str, &[&str]); 10] = [
     ("Disk and memory", &["data", "memory_limit", "slow_disk", "digest_interval", "log.", "snapshot."]),
     ("TLS and identity", &["tls.", "clients.tls_", "require_", "token_"]),
     ("etcd's protocol", &["etcd."]),
+    ("Consul's API", &["consul."]),
     ("DNS", &["dns."]),
     ("Backups", &["backup."]),
     ("Restoring", &["restore."]),

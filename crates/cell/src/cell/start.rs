@@ -381,6 +381,7 @@ fn services(
         reconfiguration: Arc::new(reconfiguration),
         digests: Arc::new(StateDigests::new(Arc::clone(machine), Arc::clone(&world.disk))),
         reports: Arc::default(),
+        check_renewals: Arc::default(),
         caches,
         peer_address,
         handed_over: AtomicBool::new(false),

@@ -62,6 +62,7 @@ impl Tasks {
             reconfiguration: reconfiguration(),
             digests: Arc::clone(&cell.digests),
             reports: Arc::clone(&cell.reports),
+            check_renewals: Arc::clone(&cell.check_renewals),
             caches: Arc::clone(&cell.caches),
             stop: stop(),
         };

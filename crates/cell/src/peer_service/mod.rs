@@ -18,6 +18,7 @@ use bramah_wire::limits::MAX_DEADLINE;
 use bramah_wire::transport::{self, Listener};
 use bramah_wire::v1::introduce_reply::Standing as WireStanding;
 use bramah_wire::v1::peer_caches_server::{PeerCaches, PeerCachesServer};
+use bramah_wire::v1::peer_checks_server::{PeerChecks, PeerChecksServer};
 use bramah_wire::v1::peer_heartbeats_server::PeerHeartbeatsServer;
 use bramah_wire::v1::peer_reports_server::{PeerReports, PeerReportsServer};
 use bramah_wire::v1::peer_server::{Peer as PeerApi, PeerServer};
@@ -44,7 +45,7 @@ use crate::membership::{
     Change, Participation, Reconfiguration, Standing, begin_readmission, refusal, waits_to_enter,
 };
 use crate::peers::codec::{MAX_MESSAGE_BYTES, decode, encode, internal};
-use crate::peers::{Body, Local, PeerNetwork, Reports};
+use crate::peers::{Body, CheckRenewals, Local, PeerNetwork, Reports};
 use crate::raft::{CellRaft, Preload, Preloaded};
 use crate::repair::Source;
 use crate::replica::Replica;
@@ -88,6 +89,7 @@ pub(crate) struct PeerService {
     pub(crate) reconfiguration: Arc<Reconfiguration>,
     pub(crate) digests: Arc<StateDigests>,
     pub(crate) reports: Arc<Reports>,
+    pub(crate) check_renewals: Arc<CheckRenewals>,
     pub(crate) caches: Arc<CacheLinks>,
     pub(crate) stop: watch::Receiver<bool>,
 }
@@ -110,6 +112,7 @@ pub(crate) async fn serve(service: PeerService, listener: Box<dyn Listener>) {
         .initial_connection_window_size(window * WINDOWS_PER_CONNECTION)
         .http2_max_pending_accept_reset_streams(Some(MAX_CANCELLED_CALLS))
         .add_service(peer)
+        .add_service(PeerChecksServer::new(service.clone()))
         .add_service(PeerReportsServer::new(service.clone()))
         .add_service(PeerCachesServer::new(service.clone()))
         .add_service(PeerHeartbeatsServer::new(service.clone()))
@@ -194,6 +197,17 @@ impl PeerService {
 
     fn reply(&self, body: &impl Body) -> PeerMessage {
         PeerMessage { cell_id: self.network.cell_id, body: body.to_body(), ..PeerMessage::default() }
+    }
+}
+
+#[tonic::async_trait]
+impl PeerChecks for PeerService {
+    async fn renew(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
+        let PeerMessage { cell_id, to, body, .. } = request.into_inner();
+        self.check_receiver(cell_id, to)?;
+        let renewed = self.check_renewals.renew_here(decode(&body)?).await;
+        renewed.ok_or_else(|| Status::unavailable("this replica does not keep the checks"))?;
+        Ok(Response::new(PeerMessage { cell_id, ..PeerMessage::default() }))
     }
 }
 

@@ -21,8 +21,11 @@ mod links;
 mod network;
 mod introduction;
 mod reports;
+mod check_renewals;
 
 pub(crate) use addresses::PeerAddresses;
+pub use check_renewals::CheckRenewal;
+pub(crate) use check_renewals::CheckRenewals;
 pub(crate) use connection::{Local, Target};
 pub(crate) use gossip::Gossip;
 pub(crate) use introduction::{UNLINKED_LIMIT, introduce, is_wrong_port, unlinked, who_is_at};

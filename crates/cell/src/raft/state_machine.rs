@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bramah_machine::internal::{Response, respond};
+use bramah_machine::internal::consul::News;
+use bramah_machine::internal::{Response, respond_with_news};
 use bramah_machine::keyspace::Effects;
 use bramah_machine::{Event, LogEntry, Path, State};
 use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, StoredMembershipOf};
@@ -20,6 +21,7 @@ use super::state_capture::StateCapture;
 use crate::activity::Activity;
 use crate::clock::LastTime;
 use crate::consensus::{Member, Members, ReplicaId, TypeConfig};
+use crate::consul_feed::ConsulFeed;
 use crate::entry_times::EntryTimes;
 use crate::events::{Bounds, Hub};
 use crate::keyspace_feed::{KeyspaceFeed, Mailbox};
@@ -108,6 +110,7 @@ pub(crate) struct StateMachine {
     capture: StateCapture,
     applications: EntryTimes,
     keyspace: OnceLock<Arc<Mailbox>>,
+    consul: OnceLock<Arc<ConsulFeed>>,
     /// When the time of the state last advanced.
     time_advanced: LastTime,
     /// Whether an entry is being applied on another thread.
@@ -210,6 +213,14 @@ impl StateMachine {
         self.keyspace.set(Arc::clone(&mailbox)).ok().map(|()| KeyspaceFeed(mailbox))
     }
 
+    /// Follows Consul's table from the present state on.
+    pub(crate) fn follow_consul(&self) -> Arc<ConsulFeed> {
+        let applied = self.applied.read();
+        let feed = self.consul.get_or_init(|| ConsulFeed::new(rand::random()));
+        feed.post(None, &applied.state);
+        Arc::clone(feed)
+    }
+
     /// The time of the state, and the time that has passed here since it got that.
     pub(crate) fn estimated_time_ms(&self) -> u64 {
         self.read(|state| state.time_ms() + self.time_advanced.ago().as_millis() as u64)
@@ -250,6 +261,7 @@ impl StateMachine {
             capture: StateCapture::default(),
             applications: EntryTimes::default(),
             keyspace: OnceLock::new(),
+            consul: OnceLock::new(),
             time_advanced: LastTime::default(),
             is_applying_long: watch::Sender::new(false),
             last_call: LastTime::default(),
@@ -294,13 +306,14 @@ impl StateMachine {
         entry: LogEntry,
     ) -> (Vec<Response>, Vec<Event>) {
         self.apply(log_id, |AppliedState { state, .. }| {
-            let (mut events, mut effects) = (Vec::new(), self.no_effects());
+            let (mut events, mut effects, mut news) = (Vec::new(), self.no_effects(), self.no_news());
             // The first entry of a new leader may have the time of the state, however long the election took.
             if entry.batch.time_ms >= state.time_ms() {
                 self.time_advanced.now();
             }
-            let outcomes = respond(state, entry, log_id.leader_id.term, &mut events, &mut effects);
-            self.publish_effects(effects, state);
+            let outcomes =
+                respond_with_news(state, entry, log_id.leader_id.term, &mut events, &mut effects, &mut news);
+            self.publish_effects(effects, Some(news), state);
             (outcomes, events)
         })
     }
@@ -313,8 +326,15 @@ impl StateMachine {
     ) -> (Vec<Response>, Vec<Event>) {
         self.is_applying_long.send_replace(true);
         let (mut changed, mut effects, began) = (self.view().state, self.no_effects(), Instant::now());
-        let mut events = Vec::new();
-        let outcomes = respond(&mut changed, entry, log_id.leader_id.term, &mut events, &mut effects);
+        let (mut events, mut news) = (Vec::new(), self.no_news());
+        let outcomes = respond_with_news(
+            &mut changed,
+            entry,
+            log_id.leader_id.term,
+            &mut events,
+            &mut effects,
+            &mut news,
+        );
         let generation = |state: &State| state.node(&Path::root()).map(|root| root.content_generation);
         let is_new_history = generation(&changed) != self.read(generation);
         let replaced = self.apply(log_id, |AppliedState { state, .. }| {
@@ -326,7 +346,7 @@ impl StateMachine {
             if changed.time_ms() > state.time_ms() {
                 self.time_advanced.at(began);
             }
-            self.publish_effects(effects, &changed);
+            self.publish_effects(effects, Some(news), &changed);
             std::mem::replace(state, changed)
         });
         if is_new_history {
@@ -339,12 +359,19 @@ impl StateMachine {
         (outcomes, events)
     }
 
+    fn no_news(&self) -> News {
+        News { sender: self.consul.get().map(|feed| feed.sender), ..News::default() }
+    }
+
     fn no_effects(&self) -> Effects {
         self.keyspace.get().map(|mailbox| mailbox.effects()).unwrap_or_default()
     }
 
     /// Passes on the effects that led to this state.
-    fn publish_effects(&self, effects: Effects, state: &State) {
+    fn publish_effects(&self, effects: Effects, news: Option<News>, state: &State) {
+        if let Some(feed) = self.consul.get() {
+            feed.post(news, state);
+        }
         if let Some(mailbox) = self.keyspace.get() {
             mailbox.post(effects, state);
         }
@@ -373,7 +400,7 @@ impl StateMachine {
             self.capture.applied(index, &installed.state);
             self.hub.reset(installed.state.revision());
             self.time_advanced.now();
-            self.publish_effects(Effects::default(), &installed.state);
+            self.publish_effects(Effects::default(), None, &installed.state);
         }
         self.note_acl_change();
         self.revocations.send_replace(());

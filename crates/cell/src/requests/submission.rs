@@ -130,9 +130,15 @@ impl Requests {
     /// # Errors
     /// As [`Requests::push`].
     pub fn push_encoded(&mut self, request: &Request, encoded: &[u8]) -> Result<(), BatchError> {
+        self.push_repeatable(encoded)?;
+        self.retriable &= request.recognises_copies();
+        Ok(())
+    }
+
+    /// Adds an encoded request whose copies the state recognises.
+    pub(crate) fn push_repeatable(&mut self, encoded: &[u8]) -> Result<(), BatchError> {
         append_to_run(&mut self.encoded, encoded)?;
         self.count += 1;
-        self.retriable &= request.recognises_copies();
         Ok(())
     }
 

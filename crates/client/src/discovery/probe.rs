@@ -1,19 +1,11 @@
 //! Checks an instance once, by TCP, HTTP or the gRPC health protocol (guarantee R-3).
 
-use bramah_wire::grpc_health::HealthCheckRequest;
-use bramah_wire::grpc_health::health_check_response::ServingStatus;
-use bramah_wire::grpc_health::health_client::HealthClient;
+use bramah_wire::internal::{probe_grpc, probe_http};
 use bramah_wire::registry::{CHECK_HOST, CHECK_PORT, CHECK_TLS, Check, Health, Instance, Probe};
 use bramah_wire::transport::{Stream, Tcp};
 use bytes::Bytes;
-use http_body_util::Empty;
-use hyper_util::rt::TokioIo;
-use tonic::transport::Endpoint;
 
 use crate::error::with_causes;
-
-/// The largest head of an answer.
-const MAX_HEAD_BYTES: usize = 16 << 10;
 
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,45 +70,16 @@ async fn encrypt(_: impl Stream, _: &str, _: &[u8]) -> Result<Box<dyn Stream>, &
 }
 
 async fn http(stream: Box<dyn Stream>, host: &str, path: &str) -> Result<Observed, String> {
-    let mut builder = hyper::client::conn::http1::Builder::new();
-    builder.max_buf_size(MAX_HEAD_BYTES);
-    let (mut sender, connection) = builder
-        .handshake::<_, Empty<Bytes>>(TokioIo::new(stream))
-        .await
-        .map_err(|error| with_causes(&error))?;
     let request = http::Request::get(path)
         .header(http::header::HOST, host)
         .header(http::header::USER_AGENT, "bramah-check")
-        .header(http::header::CONNECTION, "close")
-        .body(Empty::new())
+        .body(Bytes::new())
         .map_err(|error| error.to_string())?;
-    let answer = sender.send_request(request);
-    tokio::pin!(answer);
-    let answered = tokio::select! {
-        answered = &mut answer => answered,
-        // The connection may have ended after the answer, or without one.
-        _ = connection => answer.await,
-    };
-    // The connection is dropped here, because only the status counts.
-    let status = answered.map_err(|error| with_causes(&error))?.status();
-    let health = match status.as_u16() {
-        200..300 => Health::Passing,
-        429 => Health::Warning,
-        _ => Health::Critical,
-    };
-    Ok(Observed::new(health, format!("GET {path}: {status}")))
+    let (health, response) = probe_http(stream, request, 0).await.map_err(|error| with_causes(&*error))?;
+    Ok(Observed::new(health, format!("GET {path}: {}", response.status())))
 }
 
 async fn grpc(stream: Box<dyn Stream>, host: &str, service: &str) -> Result<Observed, String> {
-    let mut stream = Some(TokioIo::new(stream));
-    let once =
-        tower::service_fn(move |_| std::future::ready(stream.take().ok_or("the connection has ended")));
-    let endpoint = Endpoint::from_shared(format!("http://{host}")).map_err(|error| with_causes(&error))?;
-    let channel = endpoint.connect_with_connector(once).await;
-    let channel = channel.map_err(|error| with_causes(&error))?;
-    let request = HealthCheckRequest { service: service.to_owned() };
-    let answer = HealthClient::new(channel).check(request).await.map_err(|status| with_causes(&status))?;
-    let status = answer.get_ref().status();
-    let health = if status == ServingStatus::Serving { Health::Passing } else { Health::Critical };
-    Ok(Observed::new(health, format!("grpc.health.v1: {}", status.as_str_name())))
+    let (health, status) = probe_grpc(stream, host, service).await.map_err(|error| with_causes(&*error))?;
+    Ok(Observed::new(health, format!("grpc.health.v1: {status}")))
 }

@@ -99,6 +99,8 @@ impl<'a> Collector<'a> {
             Op::Plain(command) => self.command(command),
             Op::WriteMap(_) => self.attempt(&Path::root(), true, Some(Right::ChangeAcl)),
             Op::Mirror(command) => command.touched().iter().for_each(|path| self.attempt(path, true, None)),
+            // `decode_touching` puts the transaction of an edit in its place.
+            Op::Consul(_) => {}
             Op::MalformedMirror
             | Op::SetCapacity(_)
             | Op::NameHistory { .. }

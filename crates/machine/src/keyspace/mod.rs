@@ -39,7 +39,7 @@ pub use key_range::KeyRange;
 pub use leases::{Lease, Leases, MAX_TTL, MIN_TTL};
 pub use query::{Found, Query, Reading, SortTarget};
 pub use records::{Record, Totals};
-pub(crate) use senders::Sender;
+pub(crate) use senders::{Sender, Senders};
 pub use store::Store;
 pub(crate) use txn::COMPARES_PER_ENTRY;
 pub use txn::{Applied, Branches, Compare, Delete, Put, Read, Reply, Step, Target, Txn};

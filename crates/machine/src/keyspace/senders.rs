@@ -31,7 +31,7 @@ pub(crate) struct Sender {
 
 impl Senders {
     /// Notes a call, and returns whether it is the first copy. The sender no longer waits for calls up to `settled`.
-    pub(super) fn admit(&mut self, id: u64, number: u64, settled: u64) -> bool {
+    pub(crate) fn admit(&mut self, id: u64, number: u64, settled: u64) -> bool {
         if self.by_id.len() >= MAX_SENDERS && !self.by_id.contains_key(&id) {
             let oldest = self.by_id.iter().min_by_key(|(_, sender)| sender.last_call);
             self.by_id.remove(&oldest.map_or(id, |(oldest, _)| *oldest));

@@ -30,6 +30,7 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
             Err(Refusal::Invalid(Invalid::LeadersAlone))
         }
         Op::WriteMap(_)
+        | Op::Consul(_)
         | Op::Mirror(_)
         | Op::MalformedMirror
         | Op::SetCapacity(_)
@@ -123,6 +124,8 @@ impl Permissions<'_> {
                 // The leader sends the other actions.
                 None => Ok(()),
             },
+            // See `consul_rules::Rights`.
+            Op::Consul(_) => Ok(()),
             // It has no effect.
             Op::MalformedMirror => Ok(()),
             // See `check_sender`.
@@ -145,6 +148,7 @@ impl Permissions<'_> {
             Op::Plain(Command::Txn(_)) => self.permit(path, READ),
             Op::WriteMap(_) => self.permit(&CellMap::path(), WRITE),
             Op::Plain(_)
+            | Op::Consul(_)
             | Op::Mirror(_)
             | Op::MalformedMirror
             | Op::SetCapacity(_)

@@ -30,6 +30,8 @@ pub(super) enum Addition {
     Roster(Roster),
     /// The causes in the record of a move, which itself has only those that are texts.
     MoveCauses([Option<MoveCause>; 3]),
+    /// The records of Consul's table follow the additions.
+    Consul,
 }
 
 fn of(state: &State) -> Vec<Addition> {
@@ -44,6 +46,7 @@ fn of(state: &State) -> Vec<Addition> {
         .chain(state.handles.owners.iter().map(|(who, owner)| Addition::Owner(*who, Arc::clone(owner))))
         .chain((*state.roster != Roster::default()).then(|| Addition::Roster(Roster::clone(&state.roster))))
         .chain(causes.filter(|causes| causes.iter().any(Option::is_some)).map(Addition::MoveCauses))
+        .chain(state.consul.as_ref().map(|_| Addition::Consul))
         .collect()
 }
 
@@ -62,6 +65,7 @@ fn add(state: &mut State, addition: Addition) {
                 .etcd_link()
                 .map(|link| Arc::new(Link { why, trouble, difference, ..Link::clone(link) }));
         }
+        Addition::Consul => {}
         Addition::DiskLimit => state.tree.quotas.is_limited_by_disk = true,
         Addition::StandbyEnded => state.was_alone = state.move_phase() == Some(Phase::Returning),
     }

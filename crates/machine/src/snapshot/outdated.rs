@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use crate::consul::Row;
 use crate::keyspace::Version;
 use crate::quota::Usage;
 use crate::{Node, Path, State};
@@ -40,6 +41,20 @@ impl Outdated<'_> {
         let version = self.state.keyspace.store.share(version);
         let is_shared = Arc::strong_count(&version) > 1;
         self.add(if is_shared { SHARED_BYTES } else { version.bytes() }).map(|()| version)
+    }
+
+    pub(super) fn share_row(&mut self, key: &str, row: Row) -> io::Result<Row> {
+        match self
+            .state
+            .consul
+            .as_ref()
+            .and_then(|table| table.keys.rows.get(key))
+            .filter(|own| **own == row)
+            .cloned()
+        {
+            Some(own) => self.add(SHARED_BYTES + key.len() as u64).map(|()| own),
+            None => self.add(row.bytes(key)).map(|()| row),
+        }
     }
 
     fn add(&mut self, bytes: u64) -> io::Result<()> {

@@ -38,7 +38,8 @@ impl State {
         let nodes = self.tree.nodes.values();
         let generations =
             nodes.map(|node| node.content_generation.max(node.lock_generation).max(node.acl_generation));
-        let revisions = [self.revision(), self.keyspace.store.revision.unsigned_abs()];
+        let of_consul = self.consul.as_ref().map_or(0, |table| table.revision);
+        let revisions = [self.revision(), self.keyspace.store.revision.unsigned_abs(), of_consul];
         let others = [self.tree.instances, self.sessions.opened, self.handles.opened, self.locks.tickets];
         generations.chain(self.tree.deleted_lock_generation).chain(revisions).chain(others).max().unwrap_or(0)
     }

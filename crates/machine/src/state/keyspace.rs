@@ -88,14 +88,14 @@ impl State {
     pub fn keyspace_quota(&self) -> u64 {
         let quotas = &self.tree.quotas;
         let of_root = (!quotas.table.is_empty()).then(|| quotas.table.get(&Path::root())?.0.bytes).flatten();
-        let of_root = of_root.map(|bytes| bytes.saturating_sub(quotas.cell.bytes));
+        let of_root = of_root.map(|bytes| bytes.saturating_sub(quotas.cell.bytes + quotas.consul_bytes));
         of_root.into_iter().chain(quotas.capacity_for_keyspace(0)).min().unwrap_or(DEFAULT_QUOTA_BYTES)
     }
 
     /// A view of everything else. While it is kept, it holds no memory that the keyspace has freed.
     #[doc(hidden)]
     pub fn without_keyspace(&self) -> State {
-        State { keyspace: Keyspace::default(), ..self.clone() }
+        State { keyspace: Keyspace::default(), consul: None, ..self.clone() }
     }
 
     /// Updates the quotas after a change of the keyspace.

@@ -1,21 +1,22 @@
-//! What the keyspace needs without a client. The leader ends `leases`, and compacts the `history`. Neither waits for the
+//! What the keyspace needs without a client. The leader ends leases, and compacts the `history`. Neither waits for the
 //! other.
 
 mod history;
-mod leases;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::internal::{next_tick, while_leading};
+use bramah_machine::State;
+use bramah_machine::internal::moving::in_charge;
 use bramah_machine::keyspace::Operation;
 use bramah_server_front::LOOK_EVERY;
+use bramah_server_front::expiry::{Due, Expiry};
 use bramah_server_front::warnings::room::HISTORY;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use self::history::Retention;
-use self::leases::Expiry;
 use crate::service::Etcd;
 
 /// How long the next step waits while writes are late.
@@ -45,8 +46,12 @@ async fn note_ages(etcd: &Etcd, retention: &Mutex<Retention>) {
 
 async fn end_leases(etcd: &Arc<Etcd>) {
     let mut expiry = Expiry::new(&etcd.front.cell);
+    let next_end =
+        |state: &State| Some(state.keyspace().leases().next_end()?.0).filter(|_| in_charge(state).is_cell());
     loop {
-        take_step(etcd, expiry.next_step().await).await;
+        let due = expiry.next_step(next_end).await;
+        take_step(etcd, due.map(|Due { ends_leases }| Operation::Upkeep { ends_leases, compacts_to: None }))
+            .await;
     }
 }
 

@@ -37,6 +37,8 @@ pub struct Change {
     /// The operations of a transaction.
     pub parts: Vec<(&'static str, Path)>,
     pub keyspace: Option<Box<KeyspaceChange>>,
+    /// What was done to which of Consul's keys or sessions.
+    pub consul: Vec<(&'static str, Arc<str>)>,
 }
 
 /// What a change of the keyspace concerns. The names of these fields are public (docs/logging.md).
@@ -93,13 +95,14 @@ impl Record {
         RECORD_BYTES
             + path
             + self.change.parts.iter().map(part).sum::<usize>()
+            + self.change.consul.iter().map(|(_, name)| 64 + name.len()).sum::<usize>()
             + 8 * self.change.members.len()
             + self.change.keyspace.as_deref().map_or(0, KeyspaceChange::bytes)
     }
 
     /// Adds the line for this record.
     pub(super) fn encode(&self, origin: &Origin, lines: &mut Vec<u8>) {
-        let Change { operation, path, handle, members, parts, keyspace } = &self.change;
+        let Change { operation, path, handle, members, parts, keyspace, consul } = &self.change;
         let principal = self.sender.principal.name();
         let line = Line {
             time: rfc_3339(self.unix_ms),
@@ -116,6 +119,7 @@ impl Record {
             operations: parts.iter().map(|(operation, path)| Part { operation, path }).collect(),
             revision: self.revision,
             etcd: keyspace.as_deref(),
+            consul: consul.iter().map(|(operation, name)| Named { operation, name }).collect(),
             records: None,
         };
         push_line(lines, &line);
@@ -140,6 +144,12 @@ fn push_line(lines: &mut Vec<u8>, line: &Line<'_>) {
     if serde_json::to_writer(&mut *lines, line).is_ok() {
         lines.push(b'\n');
     }
+}
+
+#[derive(Serialize)]
+struct Named<'a> {
+    operation: &'a str,
+    name: &'a str,
 }
 
 /// The names of these fields are public (docs/logging.md).
@@ -169,6 +179,8 @@ struct Line<'a> {
     revision: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     etcd: Option<&'a KeyspaceChange>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    consul: Vec<Named<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     records: Option<u64>,
 }

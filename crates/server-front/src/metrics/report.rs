@@ -25,6 +25,7 @@ pub fn write(sources: &Sources<'_>) -> String {
     write_disk(&mut text, &status, &counts);
     write_contents(&mut text, &status, &counts);
     write_keyspace(&mut text, sources);
+    write_consul(&mut text, sources);
     write_mounts(&mut text, sources);
     let now = Now { of_day_ms: sources.now_ms, of_cell_ms: sources.cell.estimated_time_ms() };
     super::mirrors::write(&mut text, &sources.cell.view(), now);
@@ -34,6 +35,18 @@ pub fn write(sources: &Sources<'_>) -> String {
     write_limits(&mut text, sources);
     sources.requests.write(&mut text);
     text.finish() + &etcd_names::write(sources, &status, &counts)
+}
+
+fn write_consul(text: &mut MetricsText, sources: &Sources<'_>) {
+    let table = sources
+        .cell
+        .read(|state| bramah_machine::internal::consul::table(state).cloned())
+        .unwrap_or_default();
+    text.gauge("consul_keys", "Number of keys in Consul's API").set(table.keys.count());
+    text.gauge("consul_sessions", "Number of sessions in Consul's API").set(table.sessions.count());
+    text.gauge("consul_bytes", "Size of Consul's keys, sessions and check definitions").set(table.bytes());
+    text.gauge("consul_blocking_queries", "Number of blocking queries that wait at this replica")
+        .set(sources.requests.blocking_queries.load(Relaxed));
 }
 
 fn write_limits(text: &mut MetricsText, sources: &Sources<'_>) {

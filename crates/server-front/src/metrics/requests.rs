@@ -135,6 +135,8 @@ pub struct RequestCounts {
     counts: [[AtomicU64; RequestOutcome::ALL.len()]; RequestKind::ALL.len()],
     /// By kind.
     durations: [Histogram; RequestKind::ALL.len()],
+    /// How many blocking queries of Consul's API wait now.
+    pub blocking_queries: AtomicU64,
 }
 
 impl RequestCounts {

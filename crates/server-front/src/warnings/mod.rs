@@ -40,7 +40,7 @@ const MEMBERS: &str = "members";
 const AUDIT_LOG: &str = "audit_log";
 
 /// What warnings can be about. These names are in the status and the metrics.
-pub(crate) const TOPICS: [&str; 17] = [
+pub(crate) const TOPICS: [&str; 18] = [
     PLAIN_TEXT,
     ANONYMOUS,
     CERTIFICATE,
@@ -50,6 +50,7 @@ pub(crate) const TOPICS: [&str; 17] = [
     room::MEMORY,
     room::QUOTA,
     room::HISTORY,
+    room::CONSUL,
     PANIC,
     REPAIR,
     DELETED_FOLDER,

@@ -19,6 +19,7 @@ use crate::process::memory_limit::gauge;
 pub(crate) const MEMORY: &str = "memory";
 pub(crate) const QUOTA: &str = "quota";
 pub const HISTORY: &str = "history";
+pub const CONSUL: &str = "consul";
 
 /// The shortest and the longest time between two checks.
 const TICK: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
@@ -57,7 +58,7 @@ impl Room {
             (Some((text, set)), None) if set.elapsed() < QUIET_TIME => *text = None,
             (Some(_), None) => {
                 logged.remove(about);
-                tracing::info!(about, "there is enough room again");
+                tracing::info!(about, "this warning has ended");
             }
         }
     }

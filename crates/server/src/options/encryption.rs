@@ -63,6 +63,9 @@ impl ServerOptions {
     pub fn check_plain_text(&self, clients: &str, peers: &str) -> Result<Vec<String>, StartError> {
         let mut ports = vec![("client", clients, &self.clients_tls), ("peer", peers, &self.peers_tls)];
         ports.extend(self.etcd.listen.as_deref().map(|address| ("etcd client", address, &self.clients_tls)));
+        ports.extend(
+            self.consul.listen.as_deref().map(|address| ("Consul client", address, &self.clients_tls)),
+        );
         let is_open = |tls: &Option<PortTls>| tls.is_none() || self.accept_plain_text;
         let open = ports.iter().filter(|(_, address, tls)| !is_loopback(address) && is_open(tls));
         let found: Vec<String> = open

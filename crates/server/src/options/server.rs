@@ -5,6 +5,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use bramah_server_backups::BackupSchedule;
+use bramah_server_consul::ConsulOptions;
 use bramah_server_etcd::EtcdOptions;
 use bramah_server_front::audit::AuditOptions;
 use bramah_server_front::encryption::PortTls;
@@ -48,6 +49,8 @@ pub struct ServerOptions {
     pub http_client_rate: Option<u32>,
     /// Options for the etcd API.
     pub etcd: EtcdOptions,
+    /// Options for Consul's API.
+    pub consul: ConsulOptions,
     /// Refuse callers that present neither a certificate nor a token, except for health probes.
     pub require_identity: bool,
     /// Rate limits on this replica, in requests per second, for each of these principals or etcd Auth users. `*`
@@ -91,6 +94,7 @@ impl ServerOptions {
             traces: None,
             http_client_rate: None,
             etcd: EtcdOptions::default(),
+            consul: ConsulOptions::default(),
             require_identity: false,
             principal_rates: Vec::new(),
             trusted_proxies: Vec::new(),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bramah_cell::spans::SpanRecorder;
 use bramah_cell::{Cell, StartError, World};
 use bramah_server_backups::{self as backups, BackupSchedule};
-use bramah_server_front::connection::Entrance;
 use bramah_server_front::observer::Observer;
 use bramah_server_front::warnings::Warnings;
 use futures_util::FutureExt;
@@ -16,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use super::STOP_LIMIT;
 use super::config::{ServerConfig, cell_config};
-use super::services::{Services, listen};
+use super::services::Services;
 use crate::options::ServerOptions;
 
 /// A replica that runs on the caller's runtime. It stops when that runtime ends, or when [`InPlace::stop`] is called.
@@ -31,6 +30,16 @@ impl std::fmt::Debug for InPlace {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "replica {}", self.cell.replica())
     }
+}
+
+/// Like [`InPlace::start_with_backups`], with a port for Consul's API.
+pub fn start_with_consul(
+    config: ServerConfig,
+    world: World,
+    schedule: Option<BackupSchedule>,
+    consul_listen: String,
+) -> BoxFuture<'static, Result<InPlace, StartError>> {
+    Box::pin(InPlace::start_tasks(config, world, schedule, Some(consul_listen)))
 }
 
 impl InPlace {
@@ -61,16 +70,18 @@ impl InPlace {
         world: World,
         schedule: Option<BackupSchedule>,
     ) -> BoxFuture<'static, Result<InPlace, StartError>> {
-        Box::pin(Self::start_tasks(config, world, schedule))
+        Box::pin(Self::start_tasks(config, world, schedule, None))
     }
 
     async fn start_tasks(
         config: ServerConfig,
         world: World,
         schedule: Option<BackupSchedule>,
+        consul_listen: Option<String>,
     ) -> Result<InPlace, StartError> {
         let transport = Arc::clone(&world.transport);
-        let (options, clock) = (ServerOptions::on_any_machine(), world.clock.clone());
+        let (mut options, clock) = (ServerOptions::on_any_machine(), world.clock.clone());
+        options.consul.listen = consul_listen;
         let observer = Observer::new(None, SpanRecorder::default(), clock.clone());
         let mut services = Services::new(&config, &options, observer, clock.clone())?;
         // Nobody else reaches simulated connections.
@@ -79,16 +90,12 @@ impl InPlace {
         services.dialer.transport = Arc::clone(&transport);
         services.dialer.fence_password = Some("simulated");
         let cell = Cell::start(cell_config(&config), world).await?;
-        let listener = listen(transport.as_ref(), &config.clients_listen).await?;
+        let listeners = services.open_ports(transport.as_ref(), &config.clients_listen).await?;
         let reports = services.sources.backups.clone();
         let backups =
             schedule.map(|schedule| tokio::spawn(backups::follow(cell.clone(), schedule, reports, clock)));
         let (stop, stopped) = oneshot::channel();
-        let serving = tokio::spawn(services.serve(
-            cell.clone(),
-            vec![(Entrance::Clients, listener)],
-            stopped.map(drop).boxed(),
-        ));
+        let serving = tokio::spawn(services.serve(cell.clone(), listeners, stopped.map(drop).boxed()));
         Ok(InPlace { cell, stop, serving, backups })
     }
 

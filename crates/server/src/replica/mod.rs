@@ -13,7 +13,7 @@ mod test_cell;
 use std::time::Duration;
 
 pub use config::ServerConfig;
-pub use in_place::InPlace;
+pub use in_place::{InPlace, start_with_consul};
 pub use server::Server;
 #[cfg(feature = "testing")]
 pub use test_cell::TestCell;

@@ -9,9 +9,9 @@ use bramah_cell::internal::{self, Gauge};
 use bramah_cell::recovery::{RestorePart, roll_call};
 use bramah_cell::spans::SpanRecorder;
 use bramah_cell::{Cell, CellConfig, StartError, Status, WallClock, World};
+use bramah_dns::internal::{ConsulZone, start_with_consul};
 use bramah_server_backups::{self as backups, BackupSchedule};
 use bramah_server_front::audit::{AuditLog, AuditOptions, Origin};
-use bramah_server_front::connection::Entrance;
 use bramah_server_front::dns_directory;
 use bramah_server_front::observer::Observer;
 use bramah_server_front::process::memory_limit::gauge;
@@ -23,7 +23,7 @@ use tokio::sync::watch;
 
 use super::STOP_LIMIT;
 use super::config::{ServerConfig, cell_config};
-use super::services::{Services, listen, listen_error};
+use super::services::{Services, listen_error};
 use super::threads::{Ending, Instructions, Thread};
 use crate::options::ServerOptions;
 use crate::traces::{Exporting, TraceOptions};
@@ -249,15 +249,12 @@ async fn start_front(
     cell: Cell,
     instructions: Instructions,
 ) -> Result<((SocketAddr, Vec<SocketAddr>), impl Future<Output = ()>), StartError> {
-    let clients = listen(&*transport, &config.clients_listen).await?;
-    let address = clients.local_address().map_err(|error| listen_error(&config.clients_listen, error))?;
-    let mut listeners = vec![(Entrance::Clients, clients)];
-    if let Some(address) = &services.etcd.listen {
-        listeners.push((Entrance::Etcd, listen(&*transport, address).await?));
-    }
+    let listeners = services.open_ports(&*transport, &config.clients_listen).await?;
+    let address =
+        listeners[0].1.local_address().map_err(|error| listen_error(&config.clients_listen, error))?;
     let exporting = traces.map(|(options, spans)| export(&options, spans, &config)).transpose()?;
     let dns = match config.dns {
-        Some(settings) => Some(start_dns(settings, &cell).await?),
+        Some(settings) => Some(start_dns(settings, services.consul_zone(), &cell).await?),
         None => None,
     };
     let dns_addresses = dns.as_ref().map_or_else(Vec::new, |dns| dns.addresses().to_vec());
@@ -292,9 +289,13 @@ fn export(
 }
 
 /// Starts a DNS server that follows the registry until this runtime ends.
-async fn start_dns(settings: bramah_dns::Settings, cell: &Cell) -> Result<bramah_dns::Server, StartError> {
+async fn start_dns(
+    settings: bramah_dns::Settings,
+    consul: Option<ConsulZone>,
+    cell: &Cell,
+) -> Result<bramah_dns::Server, StartError> {
     let (views, directory) = watch::channel(bramah_dns::View::unknown());
-    let dns = bramah_dns::Server::start(settings, directory).await;
+    let dns = start_with_consul(settings, directory, consul).await;
     let dns = dns.map_err(|error| StartError::Config(error.to_string()))?;
     tokio::spawn(cell.supervise("DNS", dns_directory::follow(cell.clone(), views)));
     Ok(dns)

@@ -4,6 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bramah_cell::{Cell, StartError, WallClock};
+use bramah_dns::internal::ConsulZone;
+use bramah_server_consul::{ConsulFront, ConsulOptions};
 use bramah_server_etcd::{EtcdFront, EtcdOptions};
 use bramah_server_front::admission::Admission;
 use bramah_server_front::backups::BackupReports;
@@ -38,7 +40,9 @@ pub(super) struct Services {
     pub(super) sources: StatusSources,
     observer: Observer,
     http: HttpOptions,
-    pub(super) etcd: EtcdOptions,
+    etcd: EtcdOptions,
+    consul: ConsulOptions,
+    zone: ConsulZone,
     pub(super) dialer: Dialer,
 }
 
@@ -81,8 +85,32 @@ impl Services {
                 client_rate: options.http_client_rate,
             },
             etcd: options.etcd.clone(),
+            consul: options.consul.clone(),
+            zone: ConsulZone::default(),
             dialer: options.dialer(),
         })
+    }
+
+    /// Opens the client port, and after it those for other protocols.
+    pub(super) async fn open_ports(
+        &self,
+        transport: &dyn Transport,
+        clients: &str,
+    ) -> Result<Vec<(Entrance, Box<dyn Listener>)>, StartError> {
+        let mut listeners = vec![(Entrance::Clients, listen(transport, clients).await?)];
+        for (entrance, address) in
+            [(Entrance::Etcd, &self.etcd.listen), (Entrance::Consul, &self.consul.listen)]
+        {
+            if let Some(address) = address {
+                listeners.push((entrance, listen(transport, address).await?));
+            }
+        }
+        Ok(listeners)
+    }
+
+    /// The zone `consul`, if this replica serves Consul's API.
+    pub(super) fn consul_zone(&self) -> Option<ConsulZone> {
+        self.consul.listen.as_ref().map(|_| Arc::clone(&self.zone))
     }
 
     /// Serves clients until `stopping` completes, and then until the calls under way are answered. The tasks that this
@@ -93,8 +121,18 @@ impl Services {
         listeners: Vec<(Entrance, Box<dyn Listener>)>,
         stopping: BoxFuture<'static, ()>,
     ) {
-        let Services { identity, admission, trusted_proxies, mut sources, observer, http, etcd, dialer } =
-            self;
+        let Services {
+            identity,
+            admission,
+            trusted_proxies,
+            mut sources,
+            observer,
+            http,
+            etcd,
+            consul,
+            zone,
+            dialer,
+        } = self;
         let for_etcd = listeners.iter().find(|(entrance, _)| *entrance == Entrance::Etcd);
         sources.etcd_port = for_etcd.and_then(|(_, it)| it.local_address().ok()).map_or(0, |it| it.port());
         let spawn = |name, task: BoxFuture<'static, ()>| drop(tokio::spawn(cell.supervise(name, task)));
@@ -125,6 +163,7 @@ impl Services {
         ));
         let mirrors = Arc::new(MirrorFront::start(&front, dialer));
         spawn("the map of cells", Arc::clone(&front).notice_map().boxed());
+        let consul = ConsulFront::start(Arc::clone(&front), consul, zone);
         let grpc = Arc::new(Grpc::start(&front));
         let ports = Ports::new(Arc::clone(&front), http.max_connections, trusted_proxies);
         let context = Context::new(
@@ -140,8 +179,9 @@ impl Services {
         let protocols = |entrance| -> Vec<Arc<dyn Protocol>> {
             match entrance {
                 Entrance::Clients | Entrance::Etcd => {
-                    vec![etcd.clone(), mirrors.clone(), grpc.clone(), http.clone()]
+                    vec![etcd.clone(), mirrors.clone(), grpc.clone(), consul.protocol(entrance), http.clone()]
                 }
+                Entrance::Consul => vec![consul.protocol(entrance)],
             }
         };
         let door = |(entrance, listener)| Door { entrance, listener, protocols: protocols(entrance) };
@@ -149,10 +189,7 @@ impl Services {
     }
 }
 
-pub(super) async fn listen(
-    transport: &dyn Transport,
-    address: &str,
-) -> Result<Box<dyn Listener>, StartError> {
+async fn listen(transport: &dyn Transport, address: &str) -> Result<Box<dyn Listener>, StartError> {
     transport.listen(address).await.map_err(|error| listen_error(address, error))
 }
 

@@ -63,8 +63,11 @@ pub(super) async fn findings(
         )];
     }
     let mut findings = Vec::new();
+    let for_consul = settings.options.consul.listen.iter().map(|address| ("consul.listen", address));
     for (setting, address) in
         [("clients.listen", &settings.clients_listen), ("peers.listen", &settings.peers_listen)]
+            .into_iter()
+            .chain(for_consul)
     {
         let free = match resolved(address, limit).await {
             Ok(address) => can_listen(address),

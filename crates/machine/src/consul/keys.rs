@@ -1,0 +1,151 @@
+//! The keys, with their tombstones and lock-delays.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use super::MAX_REMEMBERED;
+use super::sessions::Uuid;
+use crate::planted::{self, Bug};
+
+/// About how much memory a key and a tombstone take besides their texts.
+const ENTRY_BYTES: usize = 256;
+const TOMBSTONE_BYTES: usize = 128;
+
+/// What a key has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    pub value: Bytes,
+    pub flags: u64,
+    /// How often it was acquired. Unlike in Consul, a plain put keeps this, because holders use it for fencing.
+    pub lock_index: u64,
+    pub session: Option<Uuid>,
+    pub created: u64,
+    pub modified: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Row {
+    Live(Arc<Entry>),
+    /// The key was deleted at this revision.
+    Tombstone(u64),
+}
+
+impl Row {
+    pub fn entry(&self) -> Option<&Arc<Entry>> {
+        if let Row::Live(entry) = self { Some(entry) } else { None }
+    }
+
+    pub fn revision(&self) -> u64 {
+        match self {
+            Row::Live(entry) => entry.modified,
+            Row::Tombstone(revision) => *revision,
+        }
+    }
+
+    /// About how much memory it takes.
+    pub fn bytes(&self, key: &str) -> u64 {
+        (key.len() + self.entry().map_or(TOMBSTONE_BYTES, |entry| ENTRY_BYTES + entry.value.len())) as u64
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Keys {
+    pub(crate) rows: OrdMap<Arc<str>, Row>,
+    tombstones: OrdSet<(u64, Arc<str>)>,
+    held: OrdSet<(Uuid, Arc<str>)>,
+    /// The cell time until which a key cannot be acquired. It outlives a deletion of the key.
+    pub(crate) delays: OrdMap<Arc<str>, u64>,
+    delays_by_end: OrdSet<(u64, Arc<str>)>,
+    /// No key without a row was deleted after this revision.
+    pub floor: u64,
+    pub(super) bytes: u64,
+}
+
+impl Keys {
+    pub fn get(&self, key: &str) -> Option<&Arc<Entry>> {
+        self.rows.get(key)?.entry()
+    }
+
+    /// The index of a query for one key (guarantee U-3).
+    pub fn index_of(&self, key: &str) -> u64 {
+        self.rows.get(key).map_or(self.floor, Row::revision)
+    }
+
+    /// The rows whose keys begin with a prefix, in their order.
+    pub fn below<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Arc<str>, &'a Row)> {
+        self.page(prefix, prefix)
+    }
+
+    /// The same from a key on.
+    pub fn page<'a>(
+        &'a self,
+        prefix: &'a str,
+        first: &str,
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Row)> + use<'a> {
+        let following = self.rows.range::<_, str>((Bound::Included(first.max(prefix)), Bound::Unbounded));
+        following.take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    pub fn count(&self) -> usize {
+        self.rows.len() - self.tombstones.len()
+    }
+
+    pub fn held_by(&self, session: Uuid) -> impl Iterator<Item = &Arc<str>> {
+        let following = self.held.range((session, Arc::<str>::default())..);
+        following.take_while(move |(holder, _)| *holder == session).map(|(_, key)| key)
+    }
+
+    pub(crate) fn set(&mut self, key: Arc<str>, row: Row) {
+        self.bytes += row.bytes(&key);
+        if let Some(before) = self.rows.insert(Arc::clone(&key), row.clone()) {
+            self.bytes -= before.bytes(&key);
+            match before {
+                Row::Tombstone(revision) => _ = self.tombstones.remove(&(revision, Arc::clone(&key))),
+                Row::Live(entry) => _ = entry.session.map(|id| self.held.remove(&(id, Arc::clone(&key)))),
+            }
+        }
+        match row {
+            Row::Tombstone(revision) => _ = self.tombstones.insert((revision, key)),
+            Row::Live(entry) => self.held.extend(entry.session.map(|id| (id, key))),
+        }
+    }
+
+    /// Leaves a tombstone, which may take the place of the oldest one.
+    pub(super) fn delete(&mut self, key: Arc<str>, revision: u64) {
+        self.set(key, Row::Tombstone(if planted::is(Bug::ConsulIndexFalls) { self.floor } else { revision }));
+        if self.tombstones.len() > MAX_REMEMBERED
+            && let Some((revision, oldest)) = self.tombstones.remove_min()
+        {
+            self.bytes -= self.rows.remove(&oldest).map_or(0, |row| row.bytes(&oldest));
+            self.floor = revision;
+        }
+    }
+
+    pub(crate) fn delay(&mut self, key: Arc<str>, until_ms: u64) {
+        if let Some(before_ms) = self.delays.insert(Arc::clone(&key), until_ms) {
+            self.delays_by_end.remove(&(before_ms, Arc::clone(&key)));
+        }
+        self.delays_by_end.insert((until_ms, key));
+    }
+
+    /// Whether a lock-delay has not been forgotten yet.
+    pub fn has_delays(&self) -> bool {
+        !self.delays.is_empty()
+    }
+
+    /// Forgets some of the lock-delays that are over.
+    pub(crate) fn pass_time(&mut self, now_ms: u64) {
+        for _ in 0..1_000 {
+            let Some((_, key)) = self.delays_by_end.get_min().filter(|(until_ms, _)| *until_ms <= now_ms)
+            else {
+                return;
+            };
+            self.delays.remove(key);
+            self.delays_by_end.remove_min();
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! The calls that `bramah agent` makes for itself, and those that are about an agent.
+
+use bramah_consul::agent_calls::{Holdings, Join};
+use bramah_consul::fields::undecodable;
+use bramah_consul::keeper::Findings;
+use bramah_consul::problem::{Result, denied, unsupported};
+use bramah_consul::records::Checks;
+use bramah_dns::direct::{Reply, Responder, Transport};
+
+use crate::answer::Answer;
+use crate::blocking::Scene;
+use crate::call::Call;
+use crate::draft::Draft;
+use crate::files::node_path;
+
+fn node_of(call: &Call) -> Result<&str> {
+    let only_there =
+        || unsupported(format_args!("/v1/{} at a replica, only at `bramah agent`", call.target.path));
+    call.agent.as_deref().ok_or_else(only_there)
+}
+
+/// An agent reads its files again if this succeeds. A replica has none.
+pub(super) async fn reload(call: &Call) -> Result<Answer> {
+    call.permit_node(call.own_node()).await.map(|()| Answer::default())
+}
+
+pub(super) async fn leave(call: &Call) -> Result<Answer> {
+    node_of(call)?;
+    call.edit_own(&|draft| {
+        draft.remove_node();
+        Ok(())
+    })
+    .await
+}
+
+pub(super) async fn join(call: &Call) -> Result<Answer> {
+    node_of(call)?;
+    let join: Join = serde_json::from_slice(&call.body).map_err(undecodable)?;
+    let history = call.consul.front.cell.read(|state| state.history().id);
+    call.edit_own(&|draft| {
+        if let Some(remembered) =
+            join.remembered.as_ref().filter(|it| draft.node.is_none() || it.history != history)
+        {
+            draft.remove_node();
+            draft.node = Some(remembered.node.clone());
+            remembered
+                .services
+                .iter()
+                .for_each(|service| *draft.service(&service.id) = Some(service.clone()));
+        }
+        configure(draft, &join)
+    })
+    .await
+}
+
+/// Makes a node agree with its configuration files, and leaves alone what was registered over HTTP.
+fn configure(draft: &mut Draft<'_>, Join { address, meta, services, checks, .. }: &Join) -> Result<()> {
+    let is_named = |id: &String| {
+        checks.iter().any(|it| it.id == *id) || services.iter().any(|it| it.checks.contains_key(id))
+    };
+    let is_outdated = |checks: &Checks| {
+        Vec::from_iter(checks.iter().filter(|it| it.1.is_from_file && !is_named(it.0)).map(|it| it.0.clone()))
+    };
+    let node = draft.settle(address);
+    (node.has_agent, node.meta) = (true, meta.clone());
+    let mut outdated = is_outdated(&node.checks);
+    for service in draft.host.registered().map(|instance| &instance.service) {
+        outdated.extend(is_outdated(&service.checks));
+        if service.is_from_file && services.iter().all(|it| it.id != service.id) {
+            *draft.service(&service.id) = None;
+        }
+    }
+    outdated.iter().for_each(|id| drop(draft.remove_check(id)));
+    for mut service in services.iter().cloned() {
+        if let Some(known) = draft.service(&service.id).as_ref().filter(|_| service.enable_tag_override) {
+            service.tags.clone_from(&known.tags);
+        }
+        draft.put_service(service, |_| true)?;
+    }
+    checks.iter().try_for_each(|it| draft.put_check(it.service.as_deref(), &it.id, it.check.clone()))
+}
+
+/// `null` if the node is not registered.
+pub(super) fn holdings(Scene { call, catalog, rights, .. }: Scene<'_>) -> Result<Answer> {
+    let name = node_of(call)?;
+    if !rights.may_write(&node_path(name)) {
+        return Err(denied());
+    }
+    let host = catalog.host(name).cloned().unwrap_or_default();
+    let services = host.registered().map(|it| it.service.clone()).collect();
+    Ok(Answer::json(host.node().map(|node| Holdings {
+        history: rights.state.history().id,
+        node: node.clone(),
+        services,
+    })))
+}
+
+/// The right to the node is enough. A service that the agent may not write would otherwise seem healthy for ever.
+pub(super) async fn findings(call: &Call) -> Result<Answer> {
+    call.permit_node(node_of(call)?).await?;
+    let findings: Findings = serde_json::from_slice(&call.body).map_err(undecodable)?;
+    call.consul.store(call.own_node(), findings).await.map(|()| Answer::default())
+}
+
+pub(super) async fn dns(call: &Call) -> Result<Answer> {
+    let (transport, bytes) =
+        if call.target.has("tcp") { (Transport::Tcp, 65_535) } else { (Transport::Udp, 1_232) };
+    let mut answer = vec![0; bytes];
+    match Responder::new().respond(&call.consul.dns, &call.body, transport, &mut answer) {
+        Reply::Send(length) | Reply::Forward(length) => answer.truncate(length),
+        Reply::Nothing => answer.clear(),
+    }
+    Ok(Answer { media_type: Some("application/dns-message"), body: answer.into(), ..Answer::default() })
+}

@@ -1,0 +1,194 @@
+//! The paths of the API, and their handlers.
+
+mod kv;
+mod txn;
+mod sessions;
+mod lists;
+mod local;
+mod registering;
+mod agents;
+
+use std::sync::Arc;
+
+use bramah_consul::problem::{Kind, Problem, Result, invalid, unsupported};
+use bramah_consul::{agent_calls, names};
+use bramah_machine::internal::consul::Subject;
+use bramah_server_front::metrics::RequestKind;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use http::Method;
+
+use self::Handler::{Get, Keys, Put, Query};
+use crate::answer::Answer;
+use crate::blocking::Render;
+use crate::call::Call;
+use crate::hub::Topic;
+
+type Answering = BoxFuture<'static, Result<Answer>>;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Handler {
+    Keys,
+    /// A `GET` that can block.
+    Query(fn(&Call) -> Result<Topic>, Render),
+    Get(fn(Arc<Call>) -> Answering),
+    Put(RequestKind, fn(Arc<Call>) -> Answering),
+}
+
+macro_rules! get {
+    ($handler:path) => {
+        Get(|call| async move { $handler(&call).await }.boxed())
+    };
+}
+
+macro_rules! put {
+    ($kind:ident, $handler:path) => {
+        Put(RequestKind::$kind, |call| async move { $handler(&call).await }.boxed())
+    };
+}
+
+/// The first one that matches counts. A name follows a path that ends with a slash.
+const ROUTES: &[(&str, Handler)] = &[
+    ("kv/", Keys),
+    ("health/service/", Query(service, lists::health_of_service)),
+    ("health/checks/", Query(service, lists::checks_of_service)),
+    ("health/node/", Query(node, lists::checks_of_node)),
+    ("health/state/", Query(catalog, lists::checks_in_state)),
+    ("health/connect/", Query(service, lists::nothing)),
+    ("txn", put!(Transaction, txn::apply)),
+    ("session/create", put!(Lock, sessions::create)),
+    ("session/destroy/", put!(Lock, sessions::destroy)),
+    ("session/renew/", put!(KeepAlive, sessions::renew)),
+    ("session/info/", Query(all_sessions, sessions::info)),
+    ("session/list", Query(all_sessions, sessions::list)),
+    ("session/node/", Query(all_sessions, sessions::of_node)),
+    ("agent/check/pass/", put!(KeepAlive, registering::heartbeat)),
+    ("agent/check/warn/", put!(KeepAlive, registering::heartbeat)),
+    ("agent/check/fail/", put!(KeepAlive, registering::heartbeat)),
+    ("agent/check/update/", put!(KeepAlive, registering::heartbeat)),
+    ("agent/check/register", put!(Write, registering::check)),
+    ("agent/check/deregister/", put!(Write, registering::remove_check)),
+    ("agent/service/register", put!(Write, registering::service)),
+    ("agent/service/deregister/", put!(Write, registering::remove_service)),
+    ("agent/service/maintenance/", put!(Write, registering::service_maintenance)),
+    ("agent/maintenance", put!(Write, registering::node_maintenance)),
+    ("agent/service/", Query(own_node, local::service)),
+    ("agent/services", Query(own_node, local::services)),
+    ("agent/checks", Query(own_node, local::checks)),
+    ("agent/health/service/name/", Query(own_node, local::health_by_name)),
+    ("agent/health/service/id/", Query(own_node, local::health_by_id)),
+    ("agent/self", Query(own_node, local::itself)),
+    ("agent/members", Query(catalog, local::members)),
+    ("agent/reload", put!(Administration, agents::reload)),
+    ("agent/leave", put!(Administration, agents::leave)),
+    ("catalog/datacenters", get!(local::datacenters)),
+    ("catalog/nodes", Query(catalog, lists::nodes)),
+    ("catalog/node/", Query(node, lists::node)),
+    ("catalog/node-services/", Query(node, lists::node_services)),
+    ("catalog/services", Query(catalog, lists::services)),
+    ("catalog/service/", Query(service, lists::service)),
+    ("catalog/connect/", Query(service, lists::nothing)),
+    ("catalog/register", put!(Write, registering::in_catalog)),
+    ("catalog/deregister", put!(Write, registering::remove_from_catalog)),
+    ("status/leader", get!(local::leader)),
+    ("status/peers", get!(local::peers)),
+    (agent_calls::JOIN, put!(Write, agents::join)),
+    (agent_calls::HOLDINGS, Query(own_node, agents::holdings)),
+    (agent_calls::FINDINGS, put!(Write, agents::findings)),
+    (agent_calls::DNS, put!(Read, agents::dns)),
+];
+
+/// The handler of a path, and where the name begins in it.
+pub(crate) fn route(method: &Method, path: &str) -> Result<(Handler, usize)> {
+    let matches =
+        |(route, _): &&(&str, _)| if route.ends_with('/') { path.starts_with(route) } else { path == *route };
+    let (route, handler) = ROUTES
+        .iter()
+        .find(matches)
+        .or((path == "kv").then_some(&("kv", Keys)))
+        .ok_or_else(|| unknown(path))?;
+    let allowed = match handler {
+        Keys => "GET,PUT,DELETE",
+        Query(..) | Get(_) => "GET",
+        Put(..) => "PUT",
+    };
+    match allowed.split(',').any(|allowed| method == allowed) {
+        true => Ok((*handler, route.len())),
+        false => Err(Kind::WrongMethod { allowed }.because(format_args!("method {method} not allowed"))),
+    }
+}
+
+fn unknown(path: &str) -> Problem {
+    unsupported(match path.split('/').next().unwrap_or_default() {
+        "acl" => "Consul's ACL system; use `bramah token` and `bramah acl`",
+        "connect" | "config" | "discovery-chain" => "the service mesh",
+        "query" => "prepared queries",
+        "event" => "user events",
+        "coordinate" => "network coordinates",
+        "snapshot" => "Consul's snapshots; use `bramah snapshot`, or `consul kv export`",
+        "operator" => "Consul's operator API; use `bramah member` and `bramah status`",
+        _ => return unsupported(format_args!("/v1/{path}")),
+    })
+}
+
+impl Handler {
+    pub(crate) fn kind(self, method: &Method) -> RequestKind {
+        match self {
+            Keys if method != Method::GET => RequestKind::Write,
+            Keys | Get(_) => RequestKind::Read,
+            Query(..) => RequestKind::List,
+            Put(kind, _) => kind,
+        }
+    }
+
+    pub(crate) fn answer(self, method: &Method, call: Call) -> Result<Answering> {
+        // To ignore one of these would give a wrong answer.
+        if call.target.text("filter").is_some() {
+            return Err(unsupported("`filter`; use `tag`, `passing` and `node-meta`"));
+        }
+        let mut scopes = ["ns", "partition", "peer", "sameness-group"].into_iter();
+        if let Some(name) = scopes.find(|name| call.target.text(name).is_some_and(|value| value != "default"))
+        {
+            return Err(unsupported(format_args!("namespaces, partitions and peers (`{name}`)")));
+        }
+        check_datacenter(&call, call.target.text("dc").unwrap_or_default())?;
+        let (topic, render) = match self {
+            Keys if method == Method::PUT => return Ok(kv::put(call).boxed()),
+            Keys if method == Method::DELETE => return Ok(kv::delete(call).boxed()),
+            Keys => kv::query(&call)?,
+            Query(topic, render) => (topic(&call)?, render),
+            Get(answer) | Put(_, answer) => return Ok(answer(Arc::new(call))),
+        };
+        Ok(Arc::new(call).query(topic, render).boxed())
+    }
+}
+
+fn check_datacenter(call: &Call, name: &str) -> Result<()> {
+    let is_here = name.is_empty() || name.eq_ignore_ascii_case(&call.consul.datacenter);
+    if is_here { Ok(()) } else { Err(Kind::Refused.because("No path to datacenter")) }
+}
+
+/// The name in the path, which must not be empty.
+fn required<'a>(call: &'a Call, what: &str) -> Result<&'a str> {
+    Some(call.name()).filter(|name| !name.is_empty()).ok_or_else(|| invalid(format_args!("Missing {what}")))
+}
+
+fn service(call: &Call) -> Result<Topic> {
+    Ok(Topic::Part(Subject::Service(names::of_service(required(call, "service name")?).into())))
+}
+
+fn node(call: &Call) -> Result<Topic> {
+    Ok(Topic::Part(Subject::Node(names::of_node(required(call, "node name")?).into())))
+}
+
+fn own_node(call: &Call) -> Result<Topic> {
+    Ok(Topic::Part(Subject::Node(names::of_node(call.own_node()).into())))
+}
+
+fn catalog(_: &Call) -> Result<Topic> {
+    Ok(Topic::Catalog)
+}
+
+fn all_sessions(_: &Call) -> Result<Topic> {
+    Ok(Topic::Sessions)
+}

@@ -1,0 +1,226 @@
+//! The writes below `agent/` and `catalog/`.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use bramah_consul::fields::{self, Fields};
+use bramah_consul::keeper::OUTPUT_EVERY;
+use bramah_consul::probe::address_of;
+use bramah_consul::problem::{Kind, Problem, Result, invalid, unsupported};
+use bramah_consul::records::{Check, Health, Node, Probe, SERF_HEALTH};
+use bramah_consul::registrations::{self, Heartbeat, LoneCheck};
+use bramah_server_front::encryption::is_loopback;
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+
+use super::check_datacenter;
+use crate::answer::Answer;
+use crate::call::Call;
+use crate::draft::Draft;
+
+/// A check whose host takes longer to resolve is accepted. Each probe examines its address anyway.
+const LOOKUP_LIMIT: Duration = Duration::from_secs(1);
+
+fn unknown(what: &str, id: &str) -> Problem {
+    Kind::NotFound.because(format_args!(
+        "Unknown {what} ID {id:?}. Ensure that the {what} ID is passed, not the {what} name."
+    ))
+}
+
+impl Call {
+    pub(super) async fn edit_own(
+        &self,
+        change: &(dyn Fn(&mut Draft<'_>) -> Result<()> + Sync),
+    ) -> Result<Answer> {
+        self.edit(self.own_node(), change).await.map(|()| Answer::default())
+    }
+
+    /// The address of a caller that has no agent.
+    fn direct_address(&self) -> Option<IpAddr> {
+        self.caller.address.filter(|_| self.agent.is_none()).map(|address| address.ip().to_canonical())
+    }
+
+    /// Refuses a check that its keeper may not run (guarantee U-5), and notes who has asked for it.
+    async fn admit(&self, check: &mut Check) -> Result<()> {
+        let Some(definition) = &mut check.definition else { return Ok(()) };
+        if matches!(definition.probe, Probe::Script { .. }) {
+            return Err(unsupported(
+                "script checks over HTTP; put them into the configuration files of `bramah agent`",
+            ));
+        }
+        let (Some(caller), Ok(Some(address))) = (self.direct_address(), address_of(&definition.probe)) else {
+            return Ok(());
+        };
+        self.permit_node(self.own_node()).await?;
+        // The loopback of the leader is the caller's only if the whole cell is on this machine.
+        let is_local = || {
+            self.consul.front.cell.members().iter().all(|(_, member, _)| is_loopback(&member.peer_address))
+        };
+        definition.caller = Some(caller).filter(|caller| !caller.is_loopback() || is_local());
+        let found =
+            timeout(LOOKUP_LIMIT, lookup_host(address)).await.into_iter().flatten().flatten().collect();
+        self.consul
+            .reach
+            .narrow(found, definition.caller)
+            .map(drop)
+            .map_err(|why| invalid(format_args!("Invalid check: {why}")))
+    }
+}
+
+pub(super) async fn service(call: &Call) -> Result<Answer> {
+    let mut service = registrations::agent_service(Fields::of(&fields::parse(&call.body)?)?, false)?;
+    if let Some(caller) =
+        call.direct_address().filter(|caller| service.address.is_empty() && !caller.is_loopback())
+    {
+        service.address = caller.to_string();
+    }
+    for check in service.checks.values_mut() {
+        call.admit(check).await?;
+    }
+    let replaces_checks = call.target.switch("replace-existing-checks")?;
+    call.edit_own(&|draft| draft.put_service(service.clone(), |_| !replaces_checks)).await
+}
+
+pub(super) async fn remove_service(call: &Call) -> Result<Answer> {
+    call.edit_own(&|draft| {
+        draft.service(call.name()).take().map(drop).ok_or_else(|| unknown("service", call.name()))
+    })
+    .await
+}
+
+pub(super) async fn check(call: &Call) -> Result<Answer> {
+    let LoneCheck { id, service, mut check } =
+        registrations::agent_check(Fields::of(&fields::parse(&call.body)?)?)?;
+    call.admit(&mut check).await?;
+    call.edit_own(&|draft| draft.put_check(service.as_deref(), &id, check.clone())).await
+}
+
+pub(super) async fn remove_check(call: &Call) -> Result<Answer> {
+    let id = call.name();
+    call.edit_own(&|draft| {
+        draft.remove_check(id).filter(|_| id != SERF_HEALTH).map(drop).ok_or_else(|| unknown("check", id))
+    })
+    .await
+}
+
+/// It reaches the log only if the status changes (guarantee U-4).
+pub(super) async fn heartbeat(call: &Call) -> Result<Answer> {
+    let (consul, missing) = (&call.consul, || unknown("check", call.name()));
+    let Heartbeat { id, status, output } = Heartbeat::of(&call.target, &call.body)?.ok_or_else(missing)?;
+    let file = || async {
+        let catalog = consul.catalog().await?;
+        match catalog.host(call.own_node()).and_then(|host| host.check(&id)).ok_or_else(missing)? {
+            (check, file) if check.probe() == Some(&Probe::Ttl) => Ok(file.path.clone()),
+            _ => Err(Kind::Refused.because(format_args!("CheckID {id:?} does not have associated TTL"))),
+        }
+    };
+    let path = match file().await {
+        Ok(path) => path,
+        Err(_) => consul.barrier(&call.caller).await.map(|()| file())?.await?,
+    };
+    call.permit(|rights| rights.may_write(&path)).await?;
+    // The keeper comes first, so that the status is compared after any expiry that it was writing.
+    if call.agent.is_none() {
+        consul.heartbeats.renew(id.clone()).await?;
+    }
+    let update = |draft: &mut Draft<'_>| {
+        let (stored, file) = draft.host.check(&id).ok_or_else(missing)?;
+        if stored.status != status || (stored.output != output && file.loaded.elapsed() >= OUTPUT_EVERY) {
+            let check = draft.check(&id).ok_or_else(missing)?;
+            (check.status, check.output) = (status, output.clone());
+        }
+        Ok(())
+    };
+    consul.edit(&call.caller, call.own_node(), &update).await.map(|()| Answer::default())
+}
+
+pub(super) async fn service_maintenance(call: &Call) -> Result<Answer> {
+    let id = super::required(call, "service ID")?;
+    maintenance(call, Some(id), &format!("_service_maintenance:{id}"), "Service").await
+}
+
+pub(super) async fn node_maintenance(call: &Call) -> Result<Answer> {
+    maintenance(call, None, "_node_maintenance", "Node").await
+}
+
+/// Maintenance is a critical check.
+async fn maintenance(call: &Call, service: Option<&str>, id: &str, what: &str) -> Result<Answer> {
+    call.target.text("enable").ok_or_else(|| invalid("Missing value for enable"))?;
+    let (is_enabled, name) = (call.target.switch("enable")?, format!("{what} Maintenance Mode"));
+    let notes = call
+        .target
+        .text("reason")
+        .unwrap_or("Maintenance mode is enabled, but no reason was provided.")
+        .to_owned();
+    let check = Check { name, notes, status: Health::Critical, is_maintenance: true, ..Check::default() };
+    call.edit_own(&|draft| {
+        if let Some(service) = service.filter(|id| draft.service(id).is_none()) {
+            return Err(unknown("service", service));
+        }
+        let check = draft.remove_check(id).unwrap_or_else(|| check.clone());
+        if is_enabled { draft.put_check(service, id, check) } else { Ok(()) }
+    })
+    .await
+}
+
+fn node_in(call: &Call, fields: Fields<'_>) -> Result<String> {
+    registrations::refuse_tenants(fields)?;
+    check_datacenter(call, &fields.get::<String>("Datacenter")?)?;
+    if fields.has("Node") { fields.get("Node") } else { Err(Kind::Refused.because("Must provide node")) }
+}
+
+pub(super) async fn in_catalog(call: &Call) -> Result<Answer> {
+    let body = fields::parse(&call.body)?;
+    let fields = Fields::of(&body)?;
+    let node = Node {
+        id: fields.get("ID")?,
+        name: node_in(call, fields)?,
+        address: fields.get("Address")?,
+        tagged_addresses: fields.texts("TaggedAddresses")?,
+        meta: registrations::meta(fields, "NodeMeta")?,
+        ..Node::default()
+    };
+    let skips_node: bool = fields.get("SkipNodeUpdate")?;
+    if node.address.is_empty() && !skips_node {
+        return Err(Kind::Refused.because("Must provide address if SkipNodeUpdate is not set"));
+    }
+    let service = fields
+        .has("Service")
+        .then(|| registrations::service(fields.object("Service")?, "Service"))
+        .transpose()?;
+    let checks = fields
+        .objects(["Check", "Checks"])?
+        .into_iter()
+        .map(registrations::catalog_check)
+        .collect::<Result<Vec<_>>>()?;
+    let register = |draft: &mut Draft<'_>| {
+        match &mut draft.node {
+            // An agent and the cell describe their nodes themselves.
+            Some(known) if skips_node || known.has_agent || call.consul.is_cell(&known.name) => {}
+            place => *place = Some(Node { checks: place.take().unwrap_or_default().checks, ..node.clone() }),
+        }
+        service.iter().try_for_each(|service| draft.put_service(service.clone(), |_| true))?;
+        checks.iter().try_for_each(|it| draft.put_check(it.service.as_deref(), &it.id, it.check.clone()))
+    };
+    call.edit(&node.name, &register).await.map(|()| Answer::json(true))
+}
+
+pub(super) async fn remove_from_catalog(call: &Call) -> Result<Answer> {
+    let body = fields::parse(&call.body)?;
+    let fields = Fields::of(&body)?;
+    let (node, service, check): (_, String, String) =
+        (node_in(call, fields)?, fields.get("ServiceID")?, fields.get("CheckID")?);
+    let remove = |draft: &mut Draft<'_>| {
+        match (&*service, &*check) {
+            ("", "") if call.consul.is_cell(&node) => {
+                return Err(Kind::Refused
+                    .because("the node of the cell cannot be removed; name a ServiceID or a CheckID"));
+            }
+            ("", "") => draft.remove_node(),
+            ("", check) => drop(draft.remove_check(check)),
+            (service, _) => *draft.service(service) = None,
+        }
+        Ok(())
+    };
+    call.edit(&node, &remove).await.map(|()| Answer::json(true))
+}

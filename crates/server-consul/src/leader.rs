@@ -1,0 +1,211 @@
+//! What the leader does by itself. Each duty compares the state with what it implies, so none depends on a former leader.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bramah_cell::internal::{check_renewals, next_tick, while_leading};
+use bramah_consul::keeper::Keeper;
+use bramah_consul::problem::{Kind, Result, unavailable};
+use bramah_consul::records::{Check, Node, SERF_HEALTH};
+use bramah_machine::State;
+use bramah_machine::internal::consul::{Operation, table};
+use bramah_server_front::LOOK_EVERY;
+use bramah_server_front::expiry::{Due, Expiry};
+use bramah_server_front::warnings::room::CONSUL;
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use crate::catalog::{Catalog, Host, Instance, unshared};
+use crate::draft::Draft;
+use crate::files::Derived;
+use crate::service::Consul;
+use crate::writer::Caller;
+
+/// The node of an agent is removed when it has been dead for this long.
+const DEAD_NODE_LIMIT: Duration = Duration::from_secs(72 * 3_600);
+/// The pause after the cell has refused a change, because each try is a log entry.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(2);
+/// How many nodes or sessions are changed at the same time.
+const AT_ONCE: usize = 64;
+
+pub(crate) async fn lead(consul: Arc<Consul>) {
+    while_leading(consul.front.cell.leadership(), |_| async {
+        let leader =
+            Leader { consul: &consul, keeper: Keeper::new(consul.reach.clone()), troubles: Mutex::default() };
+        tokio::join!(
+            biased;
+            leader.take_heartbeats(),
+            leader.keep_checks(),
+            leader.repair_nodes(),
+            leader.expire_sessions(),
+            leader.invalidate_sessions(),
+        );
+    })
+    .await;
+}
+
+struct Leader<'a> {
+    consul: &'a Arc<Consul>,
+    keeper: Keeper,
+    /// Why the cell refuses the changes of some duties.
+    troubles: Mutex<BTreeMap<&'static str, String>>,
+}
+
+impl Drop for Leader<'_> {
+    fn drop(&mut self) {
+        self.consul.front.sources.warnings.room.note(CONSUL, None);
+    }
+}
+
+impl Leader<'_> {
+    /// Shows the result of a round in the status, and waits for the next one.
+    async fn pause(&self, duty: &'static str, result: Result<()>) {
+        let refusal = result.err().filter(|problem| !matches!(problem.kind, Kind::Unavailable { .. }));
+        {
+            let mut troubles = self.troubles.lock();
+            troubles.remove(duty);
+            troubles.extend(
+                refusal
+                    .iter()
+                    .map(|it| (duty, format!("the leader cannot {duty} of Consul's API: {}", it.text))),
+            );
+            self.consul.front.sources.warnings.room.note(CONSUL, troubles.values().next().cloned());
+        }
+        if refusal.is_some() { sleep(REFUSAL_PAUSE) } else { next_tick(&self.consul.front.cell, LOOK_EVERY) }
+            .await;
+    }
+
+    async fn take_heartbeats(&self) {
+        let mut batches = check_renewals(&self.consul.front.cell);
+        let batches = stream::poll_fn(|context| batches.poll_recv(context));
+        let taking = batches.for_each_concurrent(AT_ONCE, |(ids, done)| async move {
+            self.keeper.renew(&ids).await;
+            let _ = done.send(());
+        });
+        taking.await;
+    }
+
+    async fn keep_checks(&self) {
+        let (name, mut known) = (self.consul.front.cell.name(), Arc::default());
+        loop {
+            let round = async {
+                let host = self.consul.catalog().await?.host(name).cloned().unwrap_or_default();
+                if !Arc::ptr_eq(&host, &known) {
+                    let of_services = host.registered().map(|instance| &instance.service.checks);
+                    self.keeper
+                        .keep(host.node().map(|node| &node.checks).into_iter().chain(of_services).flatten());
+                    known = host;
+                }
+                self.keeper.report(|findings| self.consul.store(name, findings)).await
+            };
+            self.pause("store the checks", round.await).await;
+        }
+    }
+
+    async fn repair_nodes(&self) {
+        let (mut known, mut surveyed) = (Arc::<Catalog>::default(), Instant::now());
+        loop {
+            // Dead nodes age without a change.
+            if surveyed.elapsed() > DEAD_NODE_LIMIT / 1_000 {
+                (known, surveyed) = (Arc::default(), Instant::now());
+            }
+            let round = async {
+                let catalog = self.consul.catalog().await?;
+                if !Arc::ptr_eq(&catalog, &known) {
+                    let changed = unshared(&catalog.hosts, &known.hosts)
+                        .filter_map(|(_, host)| Some((host, host.node()?)));
+                    let wrong = changed.filter(|(host, node)| {
+                        self.implied(host).as_ref() != Some(node) || outdated(host, node).next().is_some()
+                    });
+                    let names = Vec::from_iter(wrong.map(|(_, node)| node.name.clone()));
+                    each(names, |name| async move {
+                        self.consul.repair(&name, &|draft| self.repair(draft)).await
+                    })
+                    .await?;
+                    known = catalog;
+                }
+                Ok(())
+            };
+            self.pause("update the nodes", round.await).await;
+        }
+    }
+
+    /// The node as it should be, if it should exist.
+    fn implied(&self, host: &Host) -> Option<Node> {
+        let (node, file) = host.node.as_deref()?;
+        if self.consul.is_cell(&node.name) {
+            return Some(Draft::new(&node.name, host).settle(&self.consul.address()).clone());
+        }
+        let mut node = node.clone();
+        node.checks
+            .extend(node.has_agent.then(|| (SERF_HEALTH.to_owned(), Check::of_agent(host.agent_runs))));
+        // The end of the agent's file has loaded the node again.
+        (!node.has_agent || host.agent_runs || file.loaded.elapsed() < DEAD_NODE_LIMIT).then_some(node)
+    }
+
+    fn repair(&self, draft: &mut Draft<'_>) {
+        let Some(node) = self.implied(draft.host) else { return draft.remove_node() };
+        for instance in outdated(draft.host, &node) {
+            draft.service(&instance.service.id);
+        }
+        draft.node = Some(node);
+    }
+
+    async fn expire_sessions(&self) {
+        let mut expiry = Expiry::new(&self.consul.front.cell);
+        // The time must also advance for lock-delays, which an election would otherwise start again.
+        let next_end = |state: &State| {
+            table(state).and_then(|it| it.sessions.next_end().or(it.keys.has_delays().then_some(u64::MAX)))
+        };
+        loop {
+            let result = match expiry.next_step(next_end).await {
+                Some(Due { ends_leases }) => {
+                    self.propose(Operation::Upkeep { ends_sessions: ends_leases }).await
+                }
+                None => Ok(()),
+            };
+            self.pause("expire the sessions", result).await;
+        }
+    }
+
+    /// Ends the sessions whose node or check is gone or critical.
+    async fn invalidate_sessions(&self) {
+        let (cell, mut known) = (&self.consul.front.cell, None);
+        loop {
+            let round = async {
+                // The sessions come first, so that the catalog has all checks that they were created with.
+                let sessions =
+                    cell.read(|state| table(state).map(|table| table.sessions.clone())).unwrap_or_default();
+                let (catalog, consul) = (self.consul.catalog().await?, Arc::clone(self.consul));
+                let revisions = Some((sessions.changed, catalog.stamps.newest()));
+                if revisions != known && sessions.count() > 0 {
+                    let finding = cell.read_long(move |_| {
+                        let invalid =
+                            sessions.iter().filter(|(_, it)| consul.objection(&catalog, &it.terms).is_some());
+                        invalid.map(|(id, _)| id).collect()
+                    });
+                    each(finding.await.map_err(unavailable)?, |id| self.propose(Operation::End(id))).await?;
+                    known = revisions;
+                }
+                Ok(())
+            };
+            self.pause("end the sessions", round.await).await;
+        }
+    }
+
+    async fn propose(&self, operation: Operation) -> Result<()> {
+        self.consul.write(&Caller::replica(), operation).await.map(drop)
+    }
+}
+
+/// The instances whose files do not show the address or the health of their node.
+fn outdated<'a>(host: &'a Host, node: &Node) -> impl Iterator<Item = &'a Instance> {
+    host.registered().filter(move |instance| instance.derived != Derived::of(node, &instance.service))
+}
+
+/// Goes through all items, even if some fail.
+async fn each<T, F: Future<Output = Result<()>>>(items: Vec<T>, work: impl FnMut(T) -> F) -> Result<()> {
+    stream::iter(items).map(work).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
+}
