@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_consul::agent_calls::{self, FORWARDED, NODE};
-use bramah_consul::keeper::OUTPUT_EVERY;
 use bramah_consul::problem::{Problem, Result, denied, invalid, unavailable};
 use bramah_consul::registrations::Heartbeat;
 use bramah_consul::request::{MAX_BODY_BYTES, TOKEN, Target, read_body};
@@ -23,6 +22,8 @@ use tokio::time::Instant;
 use crate::host::{Accepted, Host};
 use crate::upstream::Repeat;
 
+/// After this time, a heartbeat goes to the cell again, because its token may have been revoked.
+const TOKEN_TRUST: Duration = Duration::from_secs(300);
 const IDLE_LIMIT: Duration = Duration::from_secs(3_600);
 
 pub(crate) async fn serve(host: Arc<Host>, stream: TcpStream) {
@@ -101,7 +102,7 @@ async fn heartbeat(
         host.accepted.lock().get(&id).filter(|last| last.token == token).map(|last| (last.status, last.at));
     if let Some((last, at)) = last {
         host.keeper.renew(ids).await;
-        let is_due = at.elapsed() >= OUTPUT_EVERY && *host.is_present.borrow();
+        let is_due = at.elapsed() >= TOKEN_TRUST && *host.is_present.borrow();
         if [last, host.keeper.status(&id)] == [Some(status); 2] && !is_due {
             return Ok(Response::default());
         }

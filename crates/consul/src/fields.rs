@@ -55,10 +55,6 @@ impl<'a> Fields<'a> {
         self.value(name).is_some_and(is_set)
     }
 
-    pub fn is_empty(self) -> bool {
-        !is_set(self.0)
-    }
-
     /// An absent field has the default value.
     pub fn get<T: DeserializeOwned + Default>(self, name: &str) -> Result<T> {
         let value = self.value(name).map(T::deserialize).transpose();

@@ -15,8 +15,8 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::probe::{Observed, Prober, Reach};
 use crate::records::{Check, Definition, Health, Probe};
 
-/// New output alone is written no more often.
-pub const OUTPUT_EVERY: Duration = Duration::from_secs(300);
+/// The new output of a probe alone is written no more often.
+const OUTPUT_EVERY: Duration = Duration::from_secs(300);
 /// Consul's lower limits.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_CRITICAL: Duration = Duration::from_secs(60);

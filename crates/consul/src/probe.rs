@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::process::Stdio;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -13,10 +13,10 @@ use bytes::Bytes;
 use http::header::{ACCEPT, HOST, LOCATION, USER_AGENT};
 use http::{HeaderValue, Request, Uri};
 pub use ipnet::IpNet;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::{TcpStream, lookup_host};
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 
@@ -26,6 +26,11 @@ const MAX_REDIRECTS: usize = 10;
 /// Consul's default timeouts.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The probes that may be under way. Dead hosts must not use up the descriptors that the log needs.
+static PLACES: LazyLock<Semaphore> = LazyLock::new(|| {
+    Semaphore::new((getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 16).clamp(64, 8_192) as usize)
+});
 
 /// A status, and the output that explains it.
 pub type Observed = (Health, String);
@@ -100,6 +105,7 @@ impl Prober {
         let limit = self.definition.timeout.unwrap_or(usual);
         let address =
             address_of(&self.definition.probe).ok().flatten().unwrap_or_else(|| "the script".to_owned());
+        let _place = PLACES.acquire().await;
         // Boxed, so that a check takes little memory between its probes.
         match tokio::time::timeout(limit, Box::pin(self.ask(&address))).await {
             Ok(Ok(observed)) => observed,

@@ -63,7 +63,7 @@ pub fn service(fields: Fields<'_>, name: &str) -> Result<Service> {
         name: fields.get(name)?,
         address: fields.get("Address")?,
         port: fields.get("Port")?,
-        weights: match weights.is_empty() {
+        weights: match weights.names().next().is_none() {
             true => Weights::default(),
             false => Weights { passing: weights.get("Passing")?, warning: weights.get("Warning")? },
         },

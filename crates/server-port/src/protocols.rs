@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_server_front::connection::Connection;
+use bramah_server_front::connection::{Connection, Entrance};
 use bramah_wire::transport::Stream;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -32,6 +32,9 @@ const HTTP1_BUFFER_BYTES: usize = 128 << 10;
 /// How much a client may send ahead on one stream.
 const STREAM_WINDOW: u32 = 1 << 20;
 
+/// Consul closes no idle connection, so many of its clients fail when a connection in their pool was closed.
+const CONSUL_IDLE_LIMIT: Duration = Duration::from_secs(3_600);
+
 /// A server of gRPC alone with the same limits.
 pub fn grpc_server() -> tonic::transport::Server {
     tonic::transport::Server::builder()
@@ -50,14 +53,14 @@ pub(crate) struct Protocols {
 }
 
 impl Protocols {
-    /// An HTTP/1.1 client must send the head of its next request within `idle_limit`.
-    pub(crate) fn new(services: Services, idle_limit: Duration) -> Arc<Protocols> {
+    pub(crate) fn new(services: Services, entrance: Entrance) -> Arc<Protocols> {
         let mut settings = Builder::new(TokioExecutor::new());
-        settings
-            .http1()
-            .timer(TokioTimer::new())
-            .header_read_timeout(idle_limit)
-            .max_buf_size(HTTP1_BUFFER_BYTES);
+        // With a timer, the head of each request has a time limit.
+        settings.http1().timer(TokioTimer::new()).max_buf_size(HTTP1_BUFFER_BYTES);
+        if entrance == Entrance::Consul {
+            // Scripts and some libraries look for `X-Consul-Index` in this spelling.
+            settings.http1().header_read_timeout(CONSUL_IDLE_LIMIT).title_case_headers(true);
+        }
         settings
             .http2()
             // gRPC has no use for it, and `Services` adds it to other responses.

@@ -2,9 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bramah_server_front::admission::SLOW_CLIENT_LIMIT;
 use bramah_server_front::calls::Front;
 use bramah_server_front::connection::{Connection, Entrance};
 use bramah_server_front::metrics::Traffic;
@@ -23,8 +21,6 @@ use crate::services::Services;
 
 /// About how much memory an HTTP/1.1 connection takes while its request waits.
 const HTTP1_BYTES: usize = 24 << 10;
-/// Consul closes no idle connection, so many of its clients fail when a connection in their pool was closed.
-const CONSUL_IDLE_LIMIT: Duration = Duration::from_secs(3_600);
 
 /// A listening port, and what it leads to.
 #[allow(clippy::exhaustive_structs, reason = "the crate is unstable")]
@@ -75,16 +71,16 @@ impl Ports {
         let Ports { front, max_connections, trusted_proxies, places, traffic } = self;
         let accept = |Door { entrance, listener, protocols }| {
             // Each blocking query of Consul holds a connection, so that port has places of its own.
-            let (places, most, idle_limit) = match entrance {
-                Entrance::Clients | Entrance::Etcd => (places.clone(), max_connections, SLOW_CLIENT_LIMIT),
+            let (places, most) = match entrance {
+                Entrance::Clients | Entrance::Etcd => (places.clone(), max_connections),
                 Entrance::Consul => {
                     let (budget, ..) = front.admission.memory.figures();
                     let most = beside_others(budget / HTTP1_BYTES, Places::to_accept(max_connections));
-                    (Places::for_http1(most), most, CONSUL_IDLE_LIMIT)
+                    (Places::for_http1(most), most)
                 }
             };
             let (front, trusted_proxies) = (Arc::clone(&front), trusted_proxies.clone());
-            let protocols = Protocols::new(Services { front, protocols, trusted_proxies }, idle_limit);
+            let protocols = Protocols::new(Services { front, protocols, trusted_proxies }, entrance);
             let incoming = transport::incoming_callers(listener, Places::to_accept(most));
             incoming.map(move |accepted| (accepted, entrance, Arc::clone(&protocols), places.clone())).boxed()
         };

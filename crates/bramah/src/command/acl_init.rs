@@ -10,13 +10,15 @@ const ADMINS_FILE: &str = "/acl/admins";
 /// Once a cell has ACLs, only those in this file may use etcd's protocol, unless its Auth is enabled.
 pub(super) const ETCD_FILE: &str = "/acl/etcd";
 
+const CONSUL_KEYS: &str = "/consul";
+
 /// Number of files whose ACLs are changed in one step.
 const FILES_AT_ONCE: usize = 100;
 
 /// Lists the administrators in `/acl/admins`, and allows only them to write `/acl` and to change the ACL of
 /// `/`. The caller must be one of them, so that it does not lock itself out.
 ///
-/// Clients of etcd that use the cell keep their access. Returns whether [`ETCD_FILE`] was created for that.
+/// Clients of etcd and Consul that use the cell keep their access. Returns whether [`ETCD_FILE`] was created for that.
 pub(super) async fn init(client: &Client, admins: &[String]) -> Result<bool, Failure> {
     admins.iter().try_for_each(|name| check(name))?;
     let list = || format!("{}\n", admins.join("\n"));
@@ -36,6 +38,12 @@ pub(super) async fn init(client: &Client, admins: &[String]) -> Result<bool, Fai
         is_used && client.stat(ETCD_FILE).await.is_err_and(|error| error.code() == Code::NotFound);
     if keeps_etcd {
         steps.extend([TxnOp::set(ETCD_FILE, "*\n"), TxnOp::set_acl(ETCD_FILE, closed(AclNames::default()))]);
+    }
+    // Consul's keys would be closed to everybody without this directory.
+    if client.stat("/services/.nodes").await.is_ok()
+        && client.stat(CONSUL_KEYS).await.is_err_and(|error| error.code() == Code::NotFound)
+    {
+        steps.push(TxnOp::mkdir_all(CONSUL_KEYS));
     }
     steps.extend(open_files(client).await?.into_iter().take(FILES_AT_ONCE));
     let done = client.txn().when([Guard::absent(ADMINS_FILE)]).then(steps).commit().await.map_err(refused)?;

@@ -3,6 +3,7 @@
 mod acl;
 mod check;
 mod commands;
+mod consul;
 mod demo;
 mod dev_cells;
 mod docs;

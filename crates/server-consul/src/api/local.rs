@@ -15,7 +15,7 @@ use crate::catalog::Instance;
 use crate::shapes;
 
 /// Nomad places no job with a service on an older Consul, and expects more of a newer one.
-const VERSION: &str = "1.8.7";
+const CONSUL_RELEASE: &str = "1.8.7";
 /// The states of a member in Serf.
 const ALIVE: u8 = 1;
 const FAILED: u8 = 4;
@@ -98,9 +98,12 @@ pub(super) fn health_by_name(scene: Scene<'_>) -> Result<Answer> {
 }
 
 pub(super) fn health_by_id(scene: Scene<'_>) -> Result<Answer> {
-    let found = named(scene)
-        .ok_or_else(|| Kind::NotFound.because(format_args!("ServiceId {} not found", scene.call.name())))?;
-    Ok(health(scene, Some(standing(scene, found)), summary(scene, found)))
+    Ok(match named(scene) {
+        Some(found) => health(scene, Some(standing(scene, found)), summary(scene, found)),
+        None => {
+            health(scene, None, object! { "AggregatedStatus": Health::Critical, "Service": (), "Checks": () })
+        }
+    })
 }
 
 fn member<'a>(scene: Scene<'a>, node: &'a Node) -> impl Serialize {
@@ -110,7 +113,7 @@ fn member<'a>(scene: Scene<'a>, node: &'a Node) -> impl Serialize {
         "Name": &node.name,
         "Addr": &node.address,
         "Port": 0,
-        "Tags": object! { "role": role, "dc": scene.datacenter(), "id": &node.id, "build": VERSION, "vsn": "2", "segment": "" },
+        "Tags": object! { "role": role, "dc": scene.datacenter(), "id": &node.id, "build": CONSUL_RELEASE, "vsn": "2", "segment": "" },
         "Status": if is_alive { ALIVE } else { FAILED },
         "ProtocolMin": 1, "ProtocolMax": 5, "ProtocolCur": 2, "DelegateMin": 2, "DelegateMax": 5, "DelegateCur": 4,
     }
@@ -142,7 +145,7 @@ pub(super) fn itself(scene: Scene<'_>) -> Result<Answer> {
             "NodeID": &node.id,
             "Revision": concat!("bramah-", env!("CARGO_PKG_VERSION")),
             "Server": call.agent.is_none(),
-            "Version": VERSION,
+            "Version": CONSUL_RELEASE,
         },
         "DebugConfig": object! { "Datacenter": datacenter, "DNSDomain": "consul.", "ConnectEnabled": false, "GRPCPort": -1 },
         "Coord": (),

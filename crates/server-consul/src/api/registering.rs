@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bramah_consul::fields::{self, Fields};
-use bramah_consul::keeper::OUTPUT_EVERY;
 use bramah_consul::probe::address_of;
 use bramah_consul::problem::{Kind, Problem, Result, invalid, unsupported};
 use bramah_consul::records::{Check, Health, Node, Probe, SERF_HEALTH};
@@ -124,8 +123,7 @@ pub(super) async fn heartbeat(call: &Call) -> Result<Answer> {
         consul.heartbeats.renew(id.clone()).await?;
     }
     let update = |draft: &mut Draft<'_>| {
-        let (stored, file) = draft.host.check(&id).ok_or_else(missing)?;
-        if stored.status != status || (stored.output != output && file.loaded.elapsed() >= OUTPUT_EVERY) {
+        if draft.host.check(&id).ok_or_else(missing)?.0.status != status {
             let check = draft.check(&id).ok_or_else(missing)?;
             (check.status, check.output) = (status, output.clone());
         }
@@ -147,11 +145,11 @@ pub(super) async fn node_maintenance(call: &Call) -> Result<Answer> {
 async fn maintenance(call: &Call, service: Option<&str>, id: &str, what: &str) -> Result<Answer> {
     call.target.text("enable").ok_or_else(|| invalid("Missing value for enable"))?;
     let (is_enabled, name) = (call.target.switch("enable")?, format!("{what} Maintenance Mode"));
-    let notes = call
-        .target
-        .text("reason")
-        .unwrap_or("Maintenance mode is enabled, but no reason was provided.")
-        .to_owned();
+    let usual = format!(
+        "Maintenance mode is enabled for this {}, but no reason was provided. This is a default message.",
+        what.to_lowercase()
+    );
+    let notes = call.target.text("reason").map_or(usual, str::to_owned);
     let check = Check { name, notes, status: Health::Critical, is_maintenance: true, ..Check::default() };
     call.edit_own(&|draft| {
         if let Some(service) = service.filter(|id| draft.service(id).is_none()) {

@@ -1,0 +1,95 @@
+//! `bramah agent`.
+
+use std::net::UdpSocket;
+
+use rustix::process::Signal;
+use serde_json::json;
+
+use super::{Api, ConsulCell};
+use crate::support::{PATIENCE, Replica, bramah, look_until};
+
+fn start(cell: &ConsulCell, api: &Api, flags: &[&str]) -> Replica {
+    let addresses = cell.cell.layout.addresses();
+    let mut agent =
+        bramah(&["agent", "--addresses", &addresses, "--node", "host", "--advertise", "127.0.0.9"]);
+    let agent = Replica::spawn(agent.args(["--listen", &api.address]).args(flags));
+    api.wait_until_ready();
+    agent
+}
+
+#[test]
+fn a_restart_changes_nothing_and_only_leaving_removes_the_node() {
+    let (cell, api, dns, folder) =
+        (ConsulCell::start(1, &[]), Api::free(), Api::free().address, tempfile::tempdir().unwrap());
+    let (replica, file) = (&cell.apis[0], folder.path().join("web.hcl"));
+    let web =
+        r#"ui = true service { name = "web" port = 80 check { args = ["echo", "fine"] interval = "1s" } }"#;
+    std::fs::write(&file, web).unwrap();
+    let files = folder.path().to_str().unwrap();
+    let flags =
+        ["--dns-listen", &dns, "--lease", "60s", "--enable-local-script-checks", "--config-dir", files];
+    let agent = start(&cell, &api, &flags);
+    agent.wait_for_log("ignored ui");
+    api.put("agent/service/register", json!({ "Name": "api", "Check": { "TTL": "1h" } })).ok();
+    for (verb, status) in [("pass", "passing"), ("fail", "critical"), ("pass", "passing")] {
+        api.put(&format!("agent/check/{verb}/service:api"), "").ok();
+        assert_eq!(replica.get("health/checks/api").ok()[0]["Status"], status);
+    }
+    replica.until("health/checks/web", "/0/Output", "fine\n");
+    let resolve = || {
+        let (socket, mut answer) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 512]);
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.send_to(b"id\0\0\0\x01\0\0\0\0\0\0\x03web\x07service\x06consul\0\0\x01\0\x01", &dns).unwrap();
+        socket.recv(&mut answer).is_ok_and(|length| answer[..length].ends_with(&[127, 0, 0, 9]))
+    };
+    assert!(look_until(resolve, |is_found| *is_found));
+
+    let before = replica.get("health/state/any").index();
+    agent.signal(Signal::TERM);
+    assert!(agent.wait().0.success());
+    let agent = start(&cell, &api, &flags);
+    assert_eq!(replica.get("health/state/any").index(), before);
+
+    replica.put("catalog/deregister", json!({ "Node": "host" })).ok();
+    replica.until("catalog/services", "", json!({ "api": [], "web": [] }));
+    std::fs::write(&file, "service {").unwrap();
+    api.put("agent/reload", "").fails(500, "web.hcl: line 1");
+    std::fs::remove_file(&file).unwrap();
+    agent.signal(Signal::HUP);
+    replica.until("catalog/services", "", json!({ "api": [] }));
+    api.put("agent/leave", "").ok();
+    assert!(agent.wait().0.success() && replica.get("catalog/node/host").ok().is_null());
+}
+
+#[test]
+fn the_services_of_a_silent_agent_stay_as_critical_and_its_sessions_end() {
+    let (cell, api) = (ConsulCell::start(1, &[]), Api::free());
+    let (replica, agent) =
+        (&cell.apis[0], start(&cell, &api, &["--dns-listen", &Api::free().address, "--lease", "4s"]));
+    api.put("agent/service/register", json!({ "Name": "web" })).ok();
+    api.session("");
+    agent.signal(Signal::STOP);
+    replica.until("session/list", "", json!([]));
+    replica.until("health/service/web", "/0/Checks/0/Status", "critical");
+    agent.signal(Signal::CONT);
+    api.until("health/service/web", "/0/Checks/0/Status", "passing");
+
+    let waiting = api.watch("kv/lock?");
+    cell.cell.replicas[0].signal(Signal::STOP);
+    waiting.join().unwrap().fails(500, "the agent is cut off");
+}
+
+#[test]
+fn a_query_goes_on_while_each_replica_is_killed() {
+    let (mut cell, api) = (ConsulCell::start(3, &[]), Api::free());
+    let _agent = start(&cell, &api, &["--dns-listen", &Api::free().address, "--lease", "60s"]);
+    let waiting = api.watch("kv/a?raw");
+    for place in 0..3 {
+        cell.cell.replicas.remove(place).kill();
+        let restarted = cell.spawn(place);
+        cell.cell.replicas.insert(place, restarted);
+        cell.apis[place].wait_until_ready();
+    }
+    cell.apis[0].put("kv/a", "news").ok();
+    assert_eq!(waiting.join().unwrap().body, "news");
+}

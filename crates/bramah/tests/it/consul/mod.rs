@@ -1,0 +1,161 @@
+//! Consul's API at real replicas and agents.
+
+mod access;
+mod agent;
+mod catalog;
+mod faults;
+mod keys;
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::thread::JoinHandle;
+
+use serde_json::Value;
+
+use crate::support::{PATIENCE, ProcessCell, Replica, look_until, ports};
+
+struct ConsulCell {
+    cell: ProcessCell,
+    /// Of each replica.
+    apis: Vec<Api>,
+    flags: Vec<String>,
+}
+
+impl ConsulCell {
+    fn start(replicas: usize, flags: &[&str]) -> Self {
+        let (apis, flags) =
+            ((0..replicas).map(|_| Api::free()).collect(), flags.iter().map(|it| it.to_string()).collect());
+        let mut this = Self { cell: ProcessCell::start_some(replicas, 0), apis, flags };
+        this.cell.replicas = (0..replicas).map(|place| this.spawn(place)).collect();
+        this.apis.iter().for_each(Api::wait_until_ready);
+        this
+    }
+
+    fn data(&self, place: usize) -> PathBuf {
+        self.cell.folder.path().join(format!("replica-{}", place + 1))
+    }
+
+    fn spawn(&self, place: usize) -> Replica {
+        let mut server = self.cell.layout.server(place + 1, &self.data(place));
+        Replica::spawn(server.args(["--consul-listen", &self.apis[place].address]).args(&self.flags))
+    }
+
+    /// Bramah's own HTTP API.
+    fn native(&self, place: usize) -> Api {
+        Api { address: self.cell.layout.replicas[place].0.clone(), headers: String::new() }
+    }
+
+    #[track_caller]
+    fn wait_for_queries(&self, place: usize, count: usize) {
+        let line = format!("\nbramah_consul_blocking_queries {count}\n");
+        assert!(
+            look_until(
+                || self.native(place).send("GET", "/metrics", "").body.contains(&line),
+                |found| *found
+            ),
+            "{line}"
+        );
+    }
+}
+
+#[derive(Clone)]
+struct Api {
+    address: String,
+    headers: String,
+}
+
+#[derive(Debug, Default)]
+struct Answer {
+    /// 0 if there was no answer.
+    status: u16,
+    head: String,
+    body: String,
+}
+
+impl Api {
+    fn free() -> Api {
+        Api { address: format!("127.0.0.1:{}", ports(1)[0]), headers: String::new() }
+    }
+
+    fn with(&self, header: &str) -> Api {
+        Api { address: self.address.clone(), headers: format!("{}{header}\r\n", self.headers) }
+    }
+
+    fn begin(&self, method: &str, target: &str, body: &str) -> std::io::Result<TcpStream> {
+        let mut stream = TcpStream::connect(&self.address)?;
+        stream.set_read_timeout(Some(2 * PATIENCE))?;
+        let request = format!(
+            "{method} {target} HTTP/1.0\r\ncontent-length: {}\r\n{}\r\n{body}",
+            body.len(),
+            self.headers
+        );
+        stream.write_all(request.as_bytes()).map(|()| stream)
+    }
+
+    fn send(&self, method: &str, target: &str, body: &str) -> Answer {
+        self.begin(method, target, body).map(Answer::read).unwrap_or_default()
+    }
+
+    fn get(&self, path: &str) -> Answer {
+        self.send("GET", &format!("/v1/{path}"), "")
+    }
+
+    fn put(&self, path: &str, body: impl ToString) -> Answer {
+        self.send("PUT", &format!("/v1/{path}"), &body.to_string())
+    }
+
+    /// A blocking query for the next change. The path has a `?`.
+    fn watch(&self, path: &str) -> JoinHandle<Answer> {
+        let (api, path) = (self.clone(), format!("{path}&index={}", self.get(path).index()));
+        std::thread::spawn(move || api.get(&path))
+    }
+
+    /// Waits until a part of an answer, given as a JSON pointer, has a value.
+    #[track_caller]
+    fn until(&self, path: &str, pointer: &str, expected: impl Into<Value>) {
+        let expected = Some(expected.into());
+        let answer =
+            look_until(|| self.get(path), |answer| answer.json().pointer(pointer) == expected.as_ref());
+        assert_eq!(answer.json().pointer(pointer), expected.as_ref(), "{path}: {answer:?}");
+    }
+
+    fn wait_until_ready(&self) {
+        self.until("agent/self", "/Config/Datacenter", "dc1");
+    }
+
+    fn session(&self, terms: impl ToString) -> String {
+        self.put("session/create", terms).ok()["ID"].as_str().unwrap().to_owned()
+    }
+}
+
+impl Answer {
+    fn read(mut stream: TcpStream) -> Answer {
+        let mut text = String::new();
+        let _ = stream.read_to_string(&mut text);
+        let Some((head, body)) = text.split_once("\r\n\r\n") else { return Answer::default() };
+        Answer { status: head[9..12].parse().unwrap(), head: head.to_owned(), body: body.to_owned() }
+    }
+
+    fn json(&self) -> Value {
+        serde_json::from_str(&self.body).unwrap_or_default()
+    }
+
+    #[track_caller]
+    fn ok(&self) -> Value {
+        assert_eq!(self.status, 200, "{self:?}");
+        self.json()
+    }
+
+    #[track_caller]
+    fn fails(&self, status: u16, part: &str) {
+        assert!(self.status == status && self.body.contains(part), "{self:?}");
+    }
+
+    /// Scripts look for the header in this spelling.
+    #[track_caller]
+    fn index(&self) -> u64 {
+        let index = self.head.lines().find_map(|line| line.strip_prefix("X-Consul-Index: "));
+        index.unwrap_or_else(|| panic!("no index: {self:?}")).parse().unwrap()
+    }
+}
