@@ -11,6 +11,7 @@ use super::{output, version};
 
 /// Files of the repository, and where the package has them.
 const FILES: &[(&str, &str)] = &[
+    ("packaging/systemd/bramah-agent.service", "usr/lib/systemd/system/bramah-agent.service"),
     ("packaging/systemd/bramah-proxy@.service", "usr/lib/systemd/system/bramah-proxy@.service"),
     ("packaging/systemd/bramah.service", "usr/lib/systemd/system/bramah.service"),
     ("packaging/debian/bramah.toml", "etc/bramah/bramah.toml"),
@@ -152,6 +153,7 @@ mod tests {
         let expected = [
             file("./etc/bramah/bramah.toml"),
             ["./usr/bin/bramah", "-rwxr-xr-x", "root/root"],
+            file("./usr/lib/systemd/system/bramah-agent.service"),
             file("./usr/lib/systemd/system/bramah-proxy@.service"),
             file("./usr/lib/systemd/system/bramah.service"),
             file("./usr/share/bash-completion/completions/bramah"),

@@ -12,9 +12,10 @@ use crate::processes::Process;
 use crate::workspace;
 
 /// Files of the repository that each archive contains.
-const FILES: [&str; 4] = [
+const FILES: [&str; 5] = [
     "LICENSE",
     "packaging/debian/bramah.toml",
+    "packaging/systemd/bramah-agent.service",
     "packaging/systemd/bramah-proxy@.service",
     "packaging/systemd/bramah.service",
 ];
@@ -102,6 +103,7 @@ mod tests {
         let binary = listed.lines().find(|line| line.ends_with("-linux-aarch64/bramah")).expect(&listed);
         assert!(binary.starts_with("-rwxr-xr-x 0/0"), "{binary}");
         assert!(listed.contains("/LICENSE") && listed.contains("/third-party-licences"), "{listed}");
+        assert!(listed.contains("/bramah-agent.service"), "{listed}");
         let checked = text(Command::new("sha256sum").current_dir(&folder).args(["--check", CHECKSUMS]));
         assert_eq!(checked.lines().count(), 2, "{checked}");
     }

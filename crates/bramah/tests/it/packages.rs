@@ -240,6 +240,27 @@ fn a_proxy_runs_as_a_user_of_its_own_and_the_package_restarts_and_stops_it() {
     }
 }
 
+#[test]
+fn the_agent_waits_for_the_cell_runs_scripts_and_stays_down_after_leaving() {
+    let agent = text("packaging/systemd/bramah-agent.service");
+    let command: Vec<&str> = unit(&agent, "ExecStart")[0].split(' ').collect();
+    let ["/usr/bin/bramah", arguments @ .., "$OPTIONS"] = &command[..] else { panic!("{command:?}") };
+    assert!(matches!(parse(arguments).command, Command::Agent(_)));
+    assert_eq!(unit(&agent, "TimeoutStartSec"), ["infinity"]);
+    assert_eq!(unit(&agent, "Restart"), ["on-failure"]);
+    assert_eq!(unit(&agent, "RestartPreventExitStatus"), [Exit::Usage.code().to_string()]);
+    for key in ["NoNewPrivileges", "MemoryDenyWriteExecute", "SystemCallFilter", "ProtectProc", "PrivateTmp"]
+    {
+        assert_eq!(unit(&agent, key), [""; 0], "{key} breaks ordinary scripts");
+    }
+
+    let (user, postinst) = (unit(&agent, "User"), text("packaging/debian/postinst"));
+    assert_ne!(user, unit(&text(UNIT), "User"));
+    assert!(postinst.contains(&format!("getent passwd {}", user[0])));
+    assert!(postinst.contains("try-restart --no-block bramah-agent.service"), "the cell may be down");
+    assert!(text("packaging/debian/prerm").contains("stop bramah-agent.service"));
+}
+
 /// Otherwise the package could neither be installed nor removed while systemd does not answer.
 #[test]
 fn the_scripts_of_the_package_need_no_answer_from_systemd() {
@@ -255,17 +276,26 @@ fn the_scripts_of_the_package_need_no_answer_from_systemd() {
 
 #[test]
 fn systemd_accepts_the_unit() {
+    verify_unit("bramah.service");
+}
+
+#[test]
+fn systemd_accepts_the_unit_of_the_agent() {
+    verify_unit("bramah-agent.service");
+}
+
+fn verify_unit(name: &str) {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let copy = folder.path().join("bramah.service");
+    let (text, copy) = (text(&format!("packaging/systemd/{name}")), folder.path().join(name));
     // systemd looks for the program, which is not installed here.
-    std::fs::write(&copy, text(UNIT).replace("/usr/bin/bramah", BRAMAH)).expect("it is written");
+    std::fs::write(&copy, text.replace("/usr/bin/bramah", BRAMAH)).expect("it is written");
     let Ok(output) = Process::new("systemd-analyze").args(["verify", "--man=no"]).arg(&copy).output() else {
         println!("LEFT OUT: systemd-analyze is not installed");
         return;
     };
     let told = String::from_utf8_lossy(&output.stderr);
     // It also reports mistakes in other units of this machine.
-    let ours: Vec<&str> = told.lines().filter(|line| line.contains("bramah.service")).collect();
+    let ours: Vec<&str> = told.lines().filter(|line| line.contains(name)).collect();
     assert_eq!(ours, [""; 0]);
 }
 
