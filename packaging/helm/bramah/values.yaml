@@ -104,7 +104,8 @@ podDisruptionBudget:
 networkPolicy:
   # Only replicas may reach the peer port.
   enabled: true
-  # Who may reach the client port, as in `from` of a NetworkPolicy. Include Prometheus. Empty: everybody.
+  # Who may reach the client port and Consul's API, as in `from` of a NetworkPolicy. Include Prometheus.
+  # Empty: everybody.
   clientsFrom: []
   # Further rules, for ports that extraEnv opens.
   extraIngress: []
@@ -130,6 +131,13 @@ tls:
 tokens:
   # A secret in which each entry is a key that verifies tokens. Entries can be added and removed without a restart.
   existingSecret: ""
+
+consul:
+  # Serves Consul's API on port 8500 of the service for clients.
+  enabled: false
+  datacenter: dc1
+  # Networks that health checks may reach besides the address that registered them, such as that of the pods.
+  checkNetworks: []
 
 # For each source of a mirror, a secret with any of token, ca.pem, client.pem and client.key, as in {east: east-access}.
 mirrorCredentials: {}

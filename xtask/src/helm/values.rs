@@ -30,6 +30,13 @@ const EXAMPLES: [(&str, &[&str], &[&str]); 3] = [
             "key: AWS_SECRET_ACCESS_KEY",
             "alert: BramahNoLeader",
             "{{ $labels.instance }}",
+            "BRAMAH_CONSUL_LISTEN value: \"0.0.0.0:8500\"",
+            "BRAMAH_CONSUL_DATACENTER value: \"west\"",
+            "BRAMAH_CONSUL_CHECK_NETWORKS value: \"192.0.2.0/24,2001:db8::/32\"",
+            "name: consul containerPort: 8500",
+            "name: consul port: 8500",
+            // Without a rule for egress, the leader's probes get out.
+            "policyTypes: [\"Ingress\"] ingress: - ports: - port: 7501 - port: 8500 from:",
         ],
         &["BRAMAH_BOOTSTRAP", "alert: BramahSlowDisk", "port: clients }"],
     ),
@@ -43,16 +50,19 @@ const EXAMPLES: [(&str, &[&str], &[&str]); 3] = [
             "mountPath: \"/etc/bramah/mirrors/east\"",
             "BRAMAH_TLS_ACCEPT_PLAIN_TEXT",
         ],
-        &["BRAMAH_BACKUP_TO", "AWS_ACCESS_KEY_ID", "BRAMAH_REQUIRE_TLS", "name: data"],
+        &["BRAMAH_BACKUP_TO", "AWS_ACCESS_KEY_ID", "BRAMAH_REQUIRE_TLS", "name: data", "8500"],
     ),
 ];
 
 /// Wrong values, and a part of the error.
-const REFUSED: [(&str, &str); 15] = [
+const REFUSED: [(&str, &str); 18] = [
     ("replica=3", "replica"),
     ("replicas=2", "replicas"),
     ("cell=West", "cell"),
     ("persistence.size=10GB", "size"),
+    ("consul.enabled=true,consul.datacenter=eu.west", "datacenter"),
+    ("consul.enabled=true,consul.checkNetworks={pods}", "checkNetworks"),
+    ("consul.checkNetworks={192.0.2.0/24}", "needs consul.enabled"),
     ("restore.form=s3://a/b", "form"),
     ("restore.until=yesterday", "until"),
     ("restore.until=revision:7", "need restore.from"),

@@ -32,6 +32,7 @@ networkPolicy:
 tls:
   certManager: { enabled: true, extraDnsNames: [bramah.example], extraIpAddresses: [192.0.2.1] }
 tokens: { existingSecret: token-keys }
+consul: { enabled: true, datacenter: west, checkNetworks: [192.0.2.0/24, "2001:db8::/32"] }
 backup:
   to: s3://backups/west
   every: 6h

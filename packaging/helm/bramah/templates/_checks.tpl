@@ -19,6 +19,10 @@
 {{- fail "the values in tls need tls.existingSecret or tls.certManager.enabled" }}
 {{- end }}
 
+{{- if and (.Values.consul).checkNetworks (not (.Values.consul).enabled) }}
+{{- fail "consul.checkNetworks needs consul.enabled" }}
+{{- end }}
+
 {{- range $name, $place := dict "backup.to" $backup.to "restore.from" $restore.from }}
 {{- if hasPrefix "s3://" $place }}
 {{- if not (or $backup.s3.existingSecret $.Values.extraEnv $.Values.extraEnvFrom) }}

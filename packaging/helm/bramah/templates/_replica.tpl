@@ -26,6 +26,19 @@
 - name: BRAMAH_MIRROR_CREDENTIALS
   value: /etc/bramah/mirrors
 {{- end }}
+{{- /* After `helm upgrade --reuse-values` from an older chart, any of these values may be missing. */}}
+{{- if (.Values.consul).enabled }}
+- name: BRAMAH_CONSUL_LISTEN
+  value: "0.0.0.0:8500"
+{{- with .Values.consul.datacenter }}
+- name: BRAMAH_CONSUL_DATACENTER
+  value: {{ quote . }}
+{{- end }}
+{{- with .Values.consul.checkNetworks }}
+- name: BRAMAH_CONSUL_CHECK_NETWORKS
+  value: {{ join "," . | quote }}
+{{- end }}
+{{- end }}
 {{- if .Values.leaderPriorities }}
 {{- if ne (len .Values.leaderPriorities) (int .Values.replicas) }}
 {{- fail "leaderPriorities must have one number for each replica" }}

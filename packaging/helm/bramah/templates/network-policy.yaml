@@ -9,10 +9,14 @@ spec:
   podSelector:
     matchLabels:
       {{- include "bramah.selectorLabels" . | nindent 6 }}
+  {{- /* Egress stays open: the leader's health checks go to any port of any pod. */}}
   policyTypes: ["Ingress"]
   ingress:
     - ports:
         - port: 7501
+        {{- if (.Values.consul).enabled }}
+        - port: 8500
+        {{- end }}
       {{- with .Values.networkPolicy.clientsFrom }}
       from:
         # Commands in the pod of a replica ask the other replicas, too.

@@ -34,3 +34,7 @@ spec:
   ports:
     - name: clients
       port: 7501
+    {{- if (.Values.consul).enabled }}
+    - name: consul
+      port: 8500
+    {{- end }}

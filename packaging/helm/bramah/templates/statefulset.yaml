@@ -117,6 +117,10 @@ spec:
               containerPort: 7501
             - name: peers
               containerPort: 7502
+            {{- if (.Values.consul).enabled }}
+            - name: consul
+              containerPort: 8500
+            {{- end }}
           # A replica reads or restores all its data before it answers.
           startupProbe:
             httpGet: { path: /livez, port: clients{{ $scheme }} }
