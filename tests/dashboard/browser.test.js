@@ -5,5 +5,6 @@ import "./cases/status.js";
 import "./cases/proxy.js";
 import "./cases/edits.js";
 import "./cases/keyspace.js";
+import "./cases/consul.js";
 import "./cases/access.js";
 import "./cases/fail-over.js";

@@ -14,6 +14,7 @@ import { OneReplica } from "./overview/replica.js";
 import { Overview } from "./overview/view.js";
 import { SILENCE, STATES } from "./overview/verdict.js";
 import { Files } from "./files/view.js";
+import { Consul } from "./keyspace/consul.js";
 import { Keyspace } from "./keyspace/view.js";
 import { Cells } from "./lists/cells.js";
 import { Locks } from "./lists/locks.js";
@@ -30,6 +31,7 @@ const VIEWS = [
   { name: "services", title: "Services", View: Services },
   { name: "routes", title: "Routes", View: Routes },
   { name: "keys", title: "Keys", View: Keyspace },
+  { name: "consul", title: "Consul", View: Consul },
   { name: "cells", title: "Cells", View: Cells },
 ];
 /** Has no tab of its own. */

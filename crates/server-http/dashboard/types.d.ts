@@ -134,6 +134,7 @@ export interface Service {
   warning: number;
   critical: number;
   unchecked?: boolean;
+  hidden?: Record<Instance["health"], number>;
 }
 
 export interface Route {
@@ -164,6 +165,7 @@ export interface Instance {
   tags?: string[];
   metadata?: Record<string, string>;
   health: "passing" | "warning" | "critical";
+  failing_checks?: { name: string; output: string }[];
 }
 
 export interface KeyVersion {
@@ -172,6 +174,15 @@ export interface KeyVersion {
   version: number;
   length: number;
   lease: string | null;
+}
+
+export interface ConsulKey {
+  key: string;
+  length: number;
+  flags: string;
+  lock_index: number;
+  session: string | null;
+  session_name: string | null;
 }
 
 export interface Mirror {
@@ -212,7 +223,7 @@ export interface Answers {
   sessions: { sessions: Session[]; more: boolean };
   "sessions/": SessionDetails;
   services: { services: Service[] };
-  "services/": { instances: Instance[]; unchecked?: boolean };
+  "services/": { instances: Instance[]; hidden?: Instance[]; unchecked?: boolean };
   routes: { tables: string[] };
   "routes/": { error: string | null; count: number; routes: Route[]; certificates: Certificate[] };
   keyspace: {
@@ -227,4 +238,11 @@ export interface Answers {
   };
   "keyspace/keys": { keys: (KeyVersion & { key: string })[]; more: boolean };
   "keyspace/key": KeyVersion & { value: string; truncated: boolean; lease_ttl: number | null; versions: KeyVersion[] };
+  consul: { opened: boolean; keys: number; sessions: number; bytes: number };
+  "consul/keys": { keys: ConsulKey[]; more: boolean };
+  "consul/key": ConsulKey & { value: string; truncated: boolean };
+  "consul/sessions": {
+    sessions: { id: string; name: string; node: string; ttl: string; checks: string[]; holding: number }[];
+    more: boolean;
+  };
 }

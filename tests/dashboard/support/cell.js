@@ -22,13 +22,13 @@ async function listen(port) {
 }
 
 /**
- * The first of six free ports, below those of the tests in Rust and of outgoing connections. This process keeps the
- * seventh open, so that no other run takes the six while a replica is down.
+ * The first of nine free ports, below those of the tests in Rust and of outgoing connections. This process keeps the
+ * tenth open, so that no other run takes the nine while a replica is down.
  */
 const freePorts = () => eventually(async () => {
   const first = 11000 + 10 * randomInt(100);
-  (await listen(first + 6)).unref();
-  for (let port = first; port < first + 6; port += 1) await once((await listen(port)).close(), "close");
+  (await listen(first + 9)).unref();
+  for (let port = first; port < first + 9; port += 1) await once((await listen(port)).close(), "close");
   return first;
 });
 
@@ -58,6 +58,7 @@ export class Cell {
 
   #clients = (/** @type {number} */ replica) => `127.0.0.1:${this.#firstPort + replica - 1}`;
   #peers = (/** @type {number} */ replica) => this.#clients(replica + REPLICAS.length);
+  consul = (replica = 1) => this.#clients(replica + 2 * REPLICAS.length);
   origin = (replica = 1) => `${this.#tls ? "https" : "http"}://${this.#clients(replica)}`;
 
   /** @param {number} replica @param {string[]} flags */
@@ -69,6 +70,7 @@ export class Cell {
       members: REPLICAS.map((member) => `${member}=${this.#peers(member)}/${this.#clients(member)}`),
       "clients-listen": this.#clients(replica),
       "peers-listen": this.#peers(replica),
+      "consul-listen": this.consul(replica),
       "token-key-file": "cell.key",
       "log-segment-bytes": "4MiB",
       "log-level": "error,openraft=off",

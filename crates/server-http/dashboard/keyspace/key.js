@@ -20,8 +20,8 @@ function facts({ length, version, create_revision, mod_revision, lease, lease_tt
   </div>`;
 }
 
-/** @param {Answers["keyspace/key"]} key @param {string} title */
-function contents({ value, truncated }, title) {
+/** @param {{ value: string, truncated: boolean }} key @param {string} title */
+export function contents({ value, truncated }, title) {
   return html`<section>
     <h2>${title}${truncated && " (the first 64 KiB)"}</h2>
     ${value ? html`<${Text} text=${value} />` : html`<p class="empty">This value is empty.</p>`}

@@ -1,10 +1,13 @@
 // One level of the keys below a prefix, as if their slashes made directories. The API only lists keys in order.
 
-/** @import { Answers } from "../types.js" */
-/** @typedef {Answers["keyspace/keys"]} KeyPage */
+/**
+ * @template Key
+ * @typedef {{ keys: Key[], more: boolean }} KeyPage
+ */
 /**
  * A key, or the keys that begin with `branch`. If it is `partial`, there may be more of them than `size`.
- * @typedef {{ first: KeyPage["keys"][number], branch?: string, size: number, partial?: boolean }} Row
+ * @template Key
+ * @typedef {{ first: Key, branch?: string, size: number, partial?: boolean }} Row
  */
 
 /** Each large branch costs a request. */
@@ -20,10 +23,12 @@ function branchOf(key, prefix) {
 
 /**
  * Reads up to `wanted` rows, and jumps over the rest of a branch that goes beyond a page.
- * @param {(after: string) => Promise<KeyPage>} load @param {string} prefix @param {string} last @param {number} wanted
+ * @template {{ key: string }} Key
+ * @param {(after: string) => Promise<KeyPage<Key>>} load
+ * @param {string} prefix @param {string} last @param {number} wanted
  */
 export async function level(load, prefix, last, wanted) {
-  /** @type {Row[]} */
+  /** @type {Row<Key>[]} */
   const rows = [];
   let more = true;
   for (let request = 0; more && request < MOST_REQUESTS; request += 1) {

@@ -16,7 +16,7 @@ export const encode = (path) => path.split("/").map(encodeURIComponent).join("/"
 export const link = (view, subject = "") => `#/${encode(components(`${view}/${subject}`).join("/"))}`;
 
 /** A key is not a path: each of its slashes counts. @param {string} prefix */
-export const keyLink = (prefix) => `#/keys/${encode(prefix)}`;
+export const keyLink = (prefix, view = "keys") => `#/${view}/${encode(prefix)}`;
 
 /** The reverse of `link` and `keyLink`. @param {string} hash */
 export function parseLink(hash) {
@@ -27,5 +27,5 @@ export function parseLink(hash) {
     // A typed address may contain a literal percent sign.
   }
   const [view = "", ...rest] = components(text);
-  return { view, subject: view === "keys" ? text.replace(/^\/*keys\/?/, "") : rest.join("/") };
+  return { view, subject: ["keys", "consul"].includes(view) ? text.replace(/^\/*\w+\/?/, "") : rest.join("/") };
 }

@@ -42,10 +42,17 @@ function verdict(services) {
   return headline(state(worst) === "well" ? "All instances are passing." : summary(worst), totals, state(worst));
 }
 
+/** Instances without a port get no traffic, but their health matters. @param {Service} service */
+function withHidden({ hidden, ...service }) {
+  for (const health of HEALTHS) service[health] += hidden?.[health] ?? 0;
+  return service;
+}
+
 function All() {
   const pages = usePages();
   const { filter, field } = useFilter("Name", () => pages.skipTo(""));
-  return live(usePoll("services", () => read("services")), ({ services }) => {
+  return live(usePoll("services", () => read("services")), (answer) => {
+    const services = answer.services.map(withHidden);
     const sorted = WORST_FIRST.flatMap((wanted) => services.filter((service) => state(service) === wanted));
     const { rows, buttons } = pageOf(sorted.filter(({ name }) => matches(filter, [name])), pages);
     const present = (/** @type {Service} */ service) => HEALTHS.filter((health) => service[health] > 0);
@@ -67,22 +74,31 @@ function All() {
   });
 }
 
-/** With what a failing check has noted in the metadata. @param {Instance} instance */
-function healthOf({ health, metadata = {} }) {
+/** With what a failing check has noted in the metadata, or with Consul's checks. @param {Instance} instance */
+function healthOf({ health, metadata = {}, failing_checks = [] }) {
   const { "check-failure": reason, "check-failing-since": since } = health === "passing" ? {} : metadata;
   return html`<span class="dot ${STATES[health]}">${health}</span>
     ${since && html`<span class="soft"> since ${date(1000 * Number(since))}</span>`}
-    ${reason && html`<p class="reason">${readable(reason)}</p>`}`;
+    ${reason && html`<p class="reason">${readable(reason)}</p>`}
+    ${failing_checks.map(({ name, output }) => html`
+      <p class="reason"><b>${name}</b>${output && `: ${readable(output)}`}</p>`)}`;
 }
 
 /** @param {Instance} instance */
 const texts = ({ id, health, address, port, zone, tags = [] }) => [id, health, `${address}:${port}`, zone, ...tags];
 
+/** @param {Instance} instance */
+function weightOf({ id, weight }) {
+  if (id.startsWith(".")) return "no traffic";
+  return weight === 0 ? "0, draining" : number(weight);
+}
+
 /** @param {{ name: string }} props */
 function One({ name }) {
   const pages = usePages();
   const { filter, field } = useFilter("Name, health, zone, tag…", () => pages.skipTo(""));
-  return live(usePoll(name, () => read("services/", name)), ({ instances, unchecked = false }) => {
+  return live(usePoll(name, () => read("services/", name)), ({ instances: listed, hidden = [], unchecked = false }) => {
+    const instances = [...listed, ...hidden];
     const service = { name, unchecked, passing: 0, warning: 0, critical: 0 };
     for (const { health } of instances) service[health] += 1;
     const sorted = instances.toSorted((one, other) => HEALTHS.indexOf(other.health) - HEALTHS.indexOf(one.health));
@@ -91,13 +107,14 @@ function One({ name }) {
       ${headline(summary(service), html`<a href=${link("services")}>All services</a>`, state(service))}
       ${field}
       ${table(rows, ({ id }) => id, [
-        ["Instance", ({ id }) => html`<a href=${link("files", `/services/${name}/${id}`)}><b>${id}</b></a>`],
+        ["Instance", ({ id }) => html`
+          <a href=${link("files", `/services/${name}/${id}`)}><b>${id.replace(/^\./, "")}</b></a>`],
         ["Health", healthOf, "health"],
         ["Address", ({ address, port }) => html`
-          <code>${address.includes(":") ? `[${address}]` : address}:${port}</code>`],
+          <code>${address.includes(":") ? `[${address}]` : address}${port > 0 && `:${port}`}</code>`],
         ["Zone", ({ zone }) => zone || "–", "soft"],
         ["Tags", ({ tags }) => tags?.join(", ") || "–", "soft"],
-        ["Weight", ({ weight }) => (weight === 0 ? "0, draining" : number(weight)), "right"],
+        ["Weight", weightOf, "right"],
       ])}
       ${filter && rows.length === 0 && noMatch()}
       ${buttons}`;

@@ -13,11 +13,11 @@ use crate::problem::{Problem, Result};
 use crate::route::{Empty, Route};
 
 /// A page ends at this number of keys, or once they have this size.
-const MAX_PAGE: u32 = 1_000;
-const PAGE_BYTES: usize = 256 << 10;
+pub(super) const MAX_PAGE: u32 = 1_000;
+pub(super) const PAGE_BYTES: usize = 256 << 10;
 
 /// How much of a value is shown, and how many versions of a key.
-const SHOWN_BYTES: usize = 64 << 10;
+pub(super) const SHOWN_BYTES: usize = 64 << 10;
 const SHOWN_VERSIONS: usize = 20;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -49,12 +49,12 @@ struct KeyspaceFigures {
 /// In keys and prefixes, `\xNN` stands for any byte, and `\\` for a backslash.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct KeysOptions {
-    prefix: String,
+pub(super) struct KeysOptions {
+    pub(super) prefix: String,
     /// The last key on the previous page.
-    after: String,
+    pub(super) after: String,
     /// Maximum number of keys. A page never has more than 1000.
-    limit: Option<u32>,
+    pub(super) limit: Option<u32>,
 }
 
 #[derive(Serialize, JsonSchema)]

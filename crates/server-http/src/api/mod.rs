@@ -13,11 +13,13 @@ mod sessions;
 mod session_events;
 mod locks;
 mod elections;
+mod consul_checks;
 mod services;
 mod route_tables;
 mod prometheus;
 mod watch;
 mod keyspace;
+mod consul;
 mod cell;
 mod mirrors;
 mod identity;
@@ -45,6 +47,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         prometheus::routes(),
         watch::routes(),
         keyspace::routes(),
+        consul::routes(),
         cell::routes(),
         mirrors::routes(),
         identity::routes(),

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::consul_checks::{self, FailingCheck};
 use super::ephemeral::{self, OfOthers};
 use super::files::{read_file, update};
 use crate::call::Call;
@@ -94,12 +95,21 @@ struct Services {
 #[derive(Serialize, JsonSchema)]
 struct Service {
     name: String,
-    passing: usize,
-    warning: usize,
-    critical: usize,
+    #[serde(flatten)]
+    counts: HealthCounts,
+    /// Further instances that get no traffic, because they were registered through Consul's API without a port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hidden: Option<HealthCounts>,
     /// Instances have a check that nobody runs, so their health may be wrong.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     unchecked: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct HealthCounts {
+    passing: usize,
+    warning: usize,
+    critical: usize,
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -116,6 +126,9 @@ struct LookUpOptions {
 #[derive(Serialize, JsonSchema)]
 struct Instances {
     instances: Vec<Registered>,
+    /// Further instances that get no traffic, because they were registered through Consul's API without a port.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    hidden: Vec<Registered>,
     /// Instances have a check that nobody runs, so their health may be wrong.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     unchecked: bool,
@@ -133,6 +146,9 @@ pub(super) struct Registered {
     drained: bool,
     /// The revision at which the instance last changed.
     revision: u64,
+    /// If it was registered through Consul's API, the checks of the instance and its node that do not pass.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    failing_checks: Vec<FailingCheck>,
     #[serde(flatten)]
     #[schemars(with = "Instance")]
     pub(super) instance: registry::Instance,
@@ -141,9 +157,8 @@ pub(super) struct Registered {
 async fn list(call: Call, _: Empty, (): ()) -> Result<Services> {
     let reading = call.read_many(|call, state| {
         let permissions = state.permissions(call.principal());
-        Ok(Services {
-            services: readable(&permissions)?.map(|(name, all)| service(state, name, &all)).collect(),
-        })
+        let names = children(&permissions, registry::ROOT, NodeKind::Directory)?.into_iter();
+        Ok(Services { services: names.filter_map(|name| service(state, &permissions, name).ok()).collect() })
     });
     reading.await
 }
@@ -162,46 +177,77 @@ fn is_unchecked(state: &State, service: &str, all: &[Registered]) -> bool {
         && !Path::parse(&registry::vouching_path(service)).is_ok_and(is_locked)
 }
 
-fn service(state: &State, name: String, all: &[Registered]) -> Service {
+fn service(state: &State, permissions: &Permissions<'_>, name: String) -> Result<Service> {
+    let (all, hidden) = instances_and_hidden(permissions, &name)?;
+    let unchecked = is_unchecked(state, &name, &all);
+    Ok(Service {
+        name,
+        unchecked,
+        counts: counts(&all),
+        hidden: (!hidden.is_empty()).then(|| counts(&hidden)),
+    })
+}
+
+fn counts(all: &[Registered]) -> HealthCounts {
     use registry::Health::{Critical, Passing, Warning};
     let count = |health| all.iter().filter(|one| one.instance.health == health).count();
-    let unchecked = is_unchecked(state, &name, all);
-    Service { name, unchecked, passing: count(Passing), warning: count(Warning), critical: count(Critical) }
+    HealthCounts { passing: count(Passing), warning: count(Warning), critical: count(Critical) }
 }
 
 async fn look_up(call: Call, wanted: LookUpOptions, (): ()) -> Result<Instances> {
     let reading = call.read_many(move |call, state| {
-        let mut instances = instances(&state.permissions(call.principal()), &call.path[1..])?;
-        let unchecked = is_unchecked(state, &call.path[1..], &instances);
-        instances.retain(|Registered { instance, .. }| {
-            (!wanted.healthy || instance.health.serves())
-                && wanted.tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
-                && (wanted.zone.is_none() || wanted.zone == instance.zone)
-        });
-        Ok(Instances { instances, unchecked, revision: state.revision() })
+        let (permissions, service) = (state.permissions(call.principal()), &call.path[1..]);
+        let (mut instances, mut hidden) = instances_and_hidden(&permissions, service)?;
+        let unchecked = is_unchecked(state, service, &instances);
+        for list in [&mut instances, &mut hidden] {
+            list.retain(|Registered { instance, .. }| {
+                (!wanted.healthy || instance.health.serves())
+                    && wanted.tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
+                    && (wanted.zone.is_none() || wanted.zone == instance.zone)
+            });
+            for one in list.iter_mut().filter(|one| one.instance.health != registry::Health::Passing) {
+                one.failing_checks =
+                    consul_checks::failing(&permissions, service, &one.id).unwrap_or_default();
+            }
+        }
+        Ok(Instances { instances, hidden, unchecked, revision: state.revision() })
     });
     reading.await
 }
 
 /// Leaves out files that the caller may not read, or that describe no instance.
 pub(super) fn instances(permissions: &Permissions<'_>, service: &str) -> Result<Vec<Registered>> {
+    Ok(instances_and_hidden(permissions, service)?.0)
+}
+
+fn instances_and_hidden(
+    permissions: &Permissions<'_>,
+    service: &str,
+) -> Result<(Vec<Registered>, Vec<Registered>)> {
     let directory = registry::service_path(service).map_err(Problem::invalid)?;
     let files = children(permissions, &directory, NodeKind::File)?;
     let read = |id: &String| {
         let file =
             permissions.read(&Path::parse(&format!("{directory}/{id}")).ok()?).ok()?.contents().ok()?;
-        let (mut instance, stat) = (registry::Instance::decode(&file.contents).ok()?, file.stat);
+        let mut instance = match registry::is_id(id) {
+            true => registry::Instance::decode(&file.contents).ok()?,
+            // It is hidden because it would not pass the validation.
+            false => serde_json::from_slice(&file.contents).ok()?,
+        };
         let drained = files.binary_search(&format!("{}{id}", registry::DRAINED)).is_ok();
         instance.weight *= u32::from(!drained);
         Some(Registered {
             id: id.clone(),
-            ephemeral: stat.ephemeral,
+            ephemeral: file.stat.ephemeral,
             drained,
-            revision: stat.modified_revision,
+            revision: file.stat.modified_revision,
+            failing_checks: Vec::new(),
             instance,
         })
     };
-    Ok(files.iter().filter(|name| registry::is_id(name)).filter_map(read).collect())
+    let named =
+        files.iter().filter(|name| registry::is_id(name) || (name.starts_with('.') && name.contains('@')));
+    Ok(named.filter_map(read).partition(|one| registry::is_id(&one.id)))
 }
 
 /// The sorted names of the nodes of one kind.

@@ -8,5 +8,6 @@ mod watches;
 mod callers;
 mod bad_input;
 mod keyspace;
+mod consul;
 mod tree;
 mod cell;
