@@ -35,7 +35,7 @@ impl Config {
 
     fn add_fields(&mut self, fields: Fields<'_>) -> problem::Result<Vec<String>> {
         let unknown = fields.names().filter(|name| !SETTINGS.iter().any(|known| is_same_name(name, known)));
-        let mut ignored = Vec::from_iter(unknown.map(str::to_owned));
+        let mut ignored = Vec::from_iter(unknown.map(with_advice));
         if fields.has("NodeName") {
             self.node_name = fields.get("NodeName")?;
         }
@@ -66,6 +66,20 @@ impl Config {
             self.scripts.insert(id.to_owned(), command.clone());
         }
     }
+}
+
+/// The name of an ignored setting, and what takes its place.
+fn with_advice(name: &str) -> String {
+    let advice = match name {
+        "client_addr" | "addresses" | "ports" => "use --listen and --dns-listen",
+        "advertise_addr" | "bind_addr" => "use --advertise",
+        "acl" => "use --token-file",
+        "datacenter" => "set `consul.datacenter` on the replicas",
+        "watches" => "run `consul watch`",
+        "recursors" | "domain" | "dns_config" => "DNS has only the zone `consul`, with Consul's defaults",
+        _ => return name.to_owned(),
+    };
+    format!("{name} ({advice})")
 }
 
 #[cfg(test)]

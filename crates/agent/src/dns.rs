@@ -17,8 +17,8 @@ use crate::upstream::Repeat;
 
 const MAX_QUERIES: usize = 1_024;
 const MAX_QUERY_BYTES: usize = 1_232;
-/// Resolvers give up after about this time.
-const ANSWER_LIMIT: Duration = Duration::from_secs(4);
+/// Resolvers give up soon after this time, so a silent replica gets only a part of it.
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
 /// In the third and in the fourth byte of a message.
 const RESPONSE: u8 = 0x80;
@@ -28,8 +28,11 @@ const SERVER_FAILURE: u8 = 2;
 async fn answer(host: &Host, mut query: Vec<u8>, parameters: &str) -> Option<Bytes> {
     query.get(..12).filter(|header| header[2] & RESPONSE == 0)?;
     let path = format!("{DNS}?{parameters}");
-    if let Ok(Ok(response)) =
-        timeout(ANSWER_LIMIT, host.call(Method::PUT, &path, query.clone().into(), Repeat::Always)).await
+    if let Ok(Ok(response)) = timeout(
+        ANSWER_LIMIT,
+        host.call(Method::PUT, &path, query.clone().into(), Repeat::After(ANSWER_LIMIT / 3)),
+    )
+    .await
     {
         return Some(response.into_body());
     }

@@ -81,10 +81,11 @@ async fn answer(host: &Arc<Host>, request: Request<Incoming>) -> Result<Response
 async fn query(host: &Host, target: &Target, request: Request<Bytes>) -> Result<Response<Bytes>> {
     let blocks = target.has("index") || target.has("hash");
     let repeat = if blocks { Repeat::Waiting(target.wait()?) } else { Repeat::Always };
+    let needs_leader = !target.allows_stale() && !target.path.starts_with("status/");
     let mut is_present = host.is_present.subscribe();
     tokio::select! {
         biased;
-        _ = is_present.wait_for(|it| !it), if !target.allows_stale() => Err(unavailable("No cluster leader: the agent is cut off")),
+        _ = is_present.wait_for(|it| !it), if needs_leader => Err(unavailable("No cluster leader: the agent reaches none")),
         () = host.stopped(), if blocks => Err(unavailable("the agent is stopping")),
         response = host.upstream.send(request, repeat) => response,
     }

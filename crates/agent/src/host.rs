@@ -105,9 +105,6 @@ impl Host {
             .map_err(invalid)?;
         match self.upstream.send(request, repeat).await? {
             response if response.status().is_success() => Ok(response),
-            response if response.status() == 404 => {
-                Err(Kind::Refused.because("the replica has no API for agents; upgrade it"))
-            }
             response => Err(Kind::Refused.because(String::from_utf8_lossy(response.body()))),
         }
     }

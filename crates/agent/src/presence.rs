@@ -67,7 +67,12 @@ pub(crate) async fn stay_present(host: &Host, client: &Client) -> Result<()> {
             let is_present = host.remembered.lock().is_some()
                 && session.is_some()
                 && session == held.lock().as_ref().map(Handle::session);
-            host.is_present.send_if_modified(|known| std::mem::replace(known, is_present) != is_present);
+            if host.is_present.send_if_modified(|known| std::mem::replace(known, is_present) != is_present) {
+                match is_present {
+                    true => tracing::info!("the agent has a session in the cell"),
+                    false => tracing::warn!("the agent reaches no leader, so only stale queries can succeed"),
+                }
+            }
             let _ = tokio::time::timeout(TICK, events.next()).await;
         }
     };

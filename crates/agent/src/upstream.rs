@@ -9,6 +9,7 @@ use bramah_consul::problem::{Kind, MAY_HAVE_BEEN_DONE, Problem, Result, unavaila
 use bramah_consul::request::KNOWN_LEADER;
 use bramah_wire::transport::{Transport, first_success};
 use bytes::Bytes;
+use http::header::CONTENT_TYPE;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2::{Builder, SendRequest};
@@ -42,6 +43,8 @@ pub(crate) enum Repeat {
     /// Only if it was certainly not done.
     IfNotDone,
     Always,
+    /// Also if a replica has not answered within this time.
+    After(Duration),
     /// It is a blocking query, which waits for this long in all.
     Waiting(Duration),
 }
@@ -60,8 +63,13 @@ impl Upstream {
             } else {
                 None
             };
+            let limit = if let Repeat::After(limit) = repeat {
+                limit
+            } else {
+                ANSWER_LIMIT + wait.unwrap_or_default()
+            };
             let tried = Instant::now();
-            let Problem { kind, text } = match self.try_once(&request, wait).await {
+            let Problem { kind, text } = match self.try_once(&request, wait, limit).await {
                 Err(problem) if matches!(problem.kind, Kind::Unavailable { .. }) => problem,
                 result => return result,
             };
@@ -77,7 +85,12 @@ impl Upstream {
         }
     }
 
-    async fn try_once(&self, request: &Request<Bytes>, wait: Option<Duration>) -> Result<Response<Bytes>> {
+    async fn try_once(
+        &self,
+        request: &Request<Bytes>,
+        wait: Option<Duration>,
+        limit: Duration,
+    ) -> Result<Response<Bytes>> {
         let connection = timeout(CONNECT_LIMIT, self.connection())
             .await
             .map_err(|_| unavailable("no replica answers"))??;
@@ -99,12 +112,14 @@ impl Upstream {
             match head.headers.get(MAY_HAVE_BEEN_DONE) {
                 Some(done) => Err(Kind::Unavailable { may_have_been_done: done == "true" }
                     .because(String::from_utf8_lossy(&body))),
+                // Bramah's own HTTP API has answered.
+                None if head.headers.get(CONTENT_TYPE).is_some_and(|it| it == "application/problem+json") => {
+                    Err(unavailable("a replica has no API for agents; upgrade all replicas"))
+                }
                 None => Ok(Response::from_parts(head, body)),
             }
         };
-        let result = timeout(ANSWER_LIMIT + wait.unwrap_or_default(), exchange)
-            .await
-            .unwrap_or_else(|late| Err(failed(true, &late)));
+        let result = timeout(limit, exchange).await.unwrap_or_else(|late| Err(failed(true, &late)));
         if !result
             .as_ref()
             .is_ok_and(|response| response.headers().get(KNOWN_LEADER).is_none_or(|known| known == "true"))

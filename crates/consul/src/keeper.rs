@@ -117,6 +117,15 @@ impl Keeper {
             match finding {
                 _ if result.is_err() => {}
                 Finding::Result(status, output) => {
+                    match status {
+                        _ if status == kept.stored.0 => {}
+                        Health::Passing => tracing::info!(check = id, "a check is now passing"),
+                        _ => tracing::warn!(
+                            check = id,
+                            output = &output[..output.floor_char_boundary(200)],
+                            "a check is now {status}"
+                        ),
+                    }
                     kept.note_stored(status, &output);
                     kept.written = Some(now);
                 }

@@ -238,6 +238,7 @@ async fn run(command: &[String]) -> Result<Observed, ProbeError> {
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
+    command.env_remove("NOTIFY_SOCKET");
     let mut child = command.spawn()?;
     let mut unfinished = Unfinished(child.id().and_then(|id| Pid::from_raw(id as i32)));
     let (output, errors) =

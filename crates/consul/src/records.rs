@@ -28,6 +28,13 @@ pub struct Node {
     pub checks: Checks,
 }
 
+impl Node {
+    /// Whether its agent runs, if it has one.
+    pub fn is_alive(&self) -> bool {
+        self.checks.get(SERF_HEALTH).is_none_or(|check| check.status.serves())
+    }
+}
+
 /// An instance of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

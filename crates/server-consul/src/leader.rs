@@ -139,10 +139,13 @@ impl Leader<'_> {
             return Some(Draft::new(&node.name, host).settle(&self.consul.address()).clone());
         }
         let mut node = node.clone();
-        node.checks
-            .extend(node.has_agent.then(|| (SERF_HEALTH.to_owned(), Check::of_agent(host.agent_runs))));
+        // Only its agent brings a node back, because it knows whether the stored statuses still hold.
+        if !node.has_agent || host.agent_runs {
+            return Some(node);
+        }
+        node.checks.insert(SERF_HEALTH.to_owned(), Check::of_agent(false));
         // The end of the agent's file has loaded the node again.
-        (!node.has_agent || host.agent_runs || file.loaded.elapsed() < DEAD_NODE_LIMIT).then_some(node)
+        (file.loaded.elapsed() < DEAD_NODE_LIMIT).then_some(node)
     }
 
     fn repair(&self, draft: &mut Draft<'_>) {

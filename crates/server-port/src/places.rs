@@ -33,15 +33,7 @@ const OWN_DESCRIPTORS: usize = 192;
 
 /// The number of connections that leaves the replica its own file descriptors, and at most `wanted`.
 pub fn within_descriptors(wanted: usize) -> usize {
-    beside_others(wanted, 0)
-}
-
-/// The same if other ports may take this many descriptors.
-pub(crate) fn beside_others(wanted: usize, taken: usize) -> usize {
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-    let own = (limit / 8).clamp(OWN_DESCRIPTORS, 4 * OWN_DESCRIPTORS);
-    let possible = limit.saturating_sub(Places::to_accept(own)).saturating_sub(taken).max(RESERVE);
+    let (limit, possible) = descriptors();
     if possible < wanted {
         tracing::warn!(
             "the limit of {limit} open files allows only {possible} client connections instead of {wanted}: raise it with \
@@ -49,6 +41,27 @@ pub(crate) fn beside_others(wanted: usize, taken: usize) -> usize {
         );
     }
     wanted.min(possible)
+}
+
+/// The same for Consul's port, beside `others` on the client port.
+pub(crate) fn beside_others(wanted: usize, others: usize) -> usize {
+    let (limit, possible) = descriptors();
+    let possible = possible.saturating_sub(Places::to_accept(others)).max(RESERVE);
+    if possible < wanted.min(others) {
+        tracing::warn!(
+            "the limit of {limit} open files leaves only {possible} connections for `consul.listen`: raise it with \
+             `LimitNOFILE` or `ulimit -n`, or lower `max_connections`"
+        );
+    }
+    wanted.min(possible)
+}
+
+/// The limit of open files, and how many connections it allows.
+fn descriptors() -> (usize, usize) {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+    let own = (limit / 8).clamp(OWN_DESCRIPTORS, 4 * OWN_DESCRIPTORS);
+    (limit, limit.saturating_sub(Places::to_accept(own)).max(RESERVE))
 }
 
 /// The places for connections. Clones share them.

@@ -75,7 +75,7 @@ impl Ports {
                 Entrance::Clients | Entrance::Etcd => (places.clone(), max_connections),
                 Entrance::Consul => {
                     let (budget, ..) = front.admission.memory.figures();
-                    let most = beside_others(budget / HTTP1_BYTES, Places::to_accept(max_connections));
+                    let most = beside_others(budget / HTTP1_BYTES, max_connections);
                     (Places::for_http1(most), most)
                 }
             };

@@ -12,6 +12,7 @@ use crate::input;
 
 /// `bramah agent`.
 #[derive(Debug, Args)]
+#[command(mut_arg("log_level", |level| level.default_value("info")))]
 pub struct AgentArgs {
     /// Name of this node [default: `node_name` in the configuration files, or the host name]
     #[arg(long, value_name = "NAME")]

@@ -50,25 +50,24 @@ impl Responder {
 }
 
 impl Message<'_> {
-    /// Adds each address once. A host name must be alone in an answer, so it counts only if it comes first.
+    /// Adds each address once. A host name must be alone in an answer, so it counts only if there is no address.
     fn hosts<'a>(&mut self, hosts: impl Iterator<Item = &'a Host>, asked: u16) {
-        let (mut first, mut last) = (None, None);
+        let (mut first, mut last, mut alias) = (None, None, None);
         for host in hosts {
-            let is_repeated = last.replace(host) == Some(host) || first == Some(host);
             match host {
-                Host::Name(name) if first.is_none() => return self.record(kind::CNAME, &[name.wire()]),
-                Host::Address(address) if !is_repeated => {
+                Host::Name(name) => alias = Some(name),
+                Host::Address(address) if self.truncated || [first, last].contains(&Some(address)) => {}
+                Host::Address(address) => {
+                    (first, last) = (first.or(Some(address)), Some(address));
                     if [kind::ANY, if address.is_ipv4() { kind::A } else { kind::AAAA }].contains(&asked) {
                         self.truncated = !self.push_address(QUESTION, 0, *address);
                         self.answers += u16::from(!self.truncated);
                     }
                 }
-                Host::Name(_) | Host::Address(_) => {}
             }
-            if self.truncated {
-                return;
-            }
-            first.get_or_insert(host);
+        }
+        if let (None, Some(name)) = (first, alias) {
+            self.record(kind::CNAME, &[name.wire()]);
         }
     }
 

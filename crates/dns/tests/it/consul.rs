@@ -42,7 +42,13 @@ fn ask(zone: &ConsulZone, name: &str, kind: RecordType, transport: Transport) ->
 
 #[test]
 fn all_forms_of_names_resolve() {
-    let zone = zone(&[("10.0.0.1", "a"), ("10.0.0.1", "b"), ("10.0.0.2", "v1.2"), ("::2", "a")]);
+    let zone = zone(&[
+        ("10.0.0.1", "a"),
+        ("10.0.0.1", "b"),
+        ("10.0.0.2", "v1.2"),
+        ("::2", "a"),
+        ("db.example", "a"),
+    ]);
     for (name, kind, expected) in [
         ("WEB.service.consul.", RecordType::A, "10.0.0.1,10.0.0.2"),
         ("web.service.dc1.consul.", RecordType::AAAA, "::2"),

@@ -2,9 +2,9 @@
 
 use bramah_consul::agent_calls::{Holdings, Join};
 use bramah_consul::fields::undecodable;
-use bramah_consul::keeper::Findings;
-use bramah_consul::problem::{Result, denied, unsupported};
-use bramah_consul::records::Checks;
+use bramah_consul::keeper::{Finding, Findings};
+use bramah_consul::problem::{Kind, Result, denied, unsupported};
+use bramah_consul::records::{Checks, Health};
 use bramah_dns::direct::{Reply, Responder, Transport};
 
 use crate::answer::Answer;
@@ -33,9 +33,25 @@ pub(super) async fn leave(call: &Call) -> Result<Answer> {
     .await
 }
 
+/// Removes the node of a dead agent.
+pub(super) async fn force_leave(call: &Call) -> Result<Answer> {
+    let remove = |draft: &mut Draft<'_>| {
+        if draft.host.agent_runs || !draft.node.as_ref().is_some_and(|node| node.has_agent) {
+            return Err(Kind::Refused.because(format_args!("no failed agent has the name {:?}", call.name())));
+        }
+        draft.remove_node();
+        Ok(())
+    };
+    call.edit(call.name(), &remove).await.map(|()| Answer::default())
+}
+
 pub(super) async fn join(call: &Call) -> Result<Answer> {
-    node_of(call)?;
+    let name = node_of(call)?;
     let join: Join = serde_json::from_slice(&call.body).map_err(undecodable)?;
+    if join.remembered.is_none() {
+        call.permit_node(name).await?;
+        call.consul.repair(name, &doubt_if_dead).await?;
+    }
     let history = call.consul.front.cell.read(|state| state.history().id);
     call.edit_own(&|draft| {
         if let Some(remembered) =
@@ -51,6 +67,13 @@ pub(super) async fn join(call: &Call) -> Result<Answer> {
         configure(draft, &join)
     })
     .await
+}
+
+/// After a host has been down, its services count as healthy only once their checks have passed again.
+fn doubt_if_dead(draft: &mut Draft<'_>) {
+    let Some(node) = draft.host.node().filter(|node| !node.is_alive()) else { return };
+    let ids = node.checks.keys().chain(draft.host.owners.keys());
+    draft.apply(&ids.map(|id| (id.clone(), Finding::Result(Health::Critical, String::new()))).collect());
 }
 
 /// Makes a node agree with its configuration files, and leaves alone what was registered over HTTP.

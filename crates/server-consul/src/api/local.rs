@@ -107,14 +107,13 @@ pub(super) fn health_by_id(scene: Scene<'_>) -> Result<Answer> {
 }
 
 fn member<'a>(scene: Scene<'a>, node: &'a Node) -> impl Serialize {
-    let is_alive = node.checks.get(SERF_HEALTH).is_none_or(|check| check.status.serves());
     let role = if node.has_agent { "node" } else { "consul" };
     object! {
         "Name": &node.name,
         "Addr": &node.address,
         "Port": 0,
-        "Tags": object! { "role": role, "dc": scene.datacenter(), "id": &node.id, "build": CONSUL_RELEASE, "vsn": "2", "segment": "" },
-        "Status": if is_alive { ALIVE } else { FAILED },
+        "Tags": object! { "role": role, "dc": scene.datacenter(), "id": &node.id, "build": format!("{CONSUL_RELEASE}:bramah"), "vsn": "2", "segment": "" },
+        "Status": if node.is_alive() { ALIVE } else { FAILED },
         "ProtocolMin": 1, "ProtocolMax": 5, "ProtocolCur": 2, "DelegateMin": 2, "DelegateMax": 5, "DelegateCur": 4,
     }
 }
@@ -147,7 +146,15 @@ pub(super) fn itself(scene: Scene<'_>) -> Result<Answer> {
             "Server": call.agent.is_none(),
             "Version": CONSUL_RELEASE,
         },
-        "DebugConfig": object! { "Datacenter": datacenter, "DNSDomain": "consul.", "ConnectEnabled": false, "GRPCPort": -1 },
+        // Nomad warns if a port is missing, although it needs them only for the mesh.
+        "DebugConfig": object! {
+            "Datacenter": datacenter,
+            "DNSDomain": "consul.",
+            "ConnectEnabled": false,
+            "GRPCPort": -1,
+            "DNSPort": -1,
+            "DNSAddrs": [(); 0],
+        },
         "Coord": (),
         "Member": member(scene, node),
         "Stats": object! { "bramah": object! { "cell": call.consul.front.cell.name(), "version": env!("CARGO_PKG_VERSION") } },

@@ -81,6 +81,7 @@ const ROUTES: &[(&str, Handler)] = &[
     ("agent/members", Query(catalog, local::members)),
     ("agent/reload", put!(Administration, agents::reload)),
     ("agent/leave", put!(Administration, agents::leave)),
+    ("agent/force-leave/", put!(Administration, agents::force_leave)),
     ("catalog/datacenters", get!(local::datacenters)),
     ("catalog/nodes", Query(catalog, lists::nodes)),
     ("catalog/node/", Query(node, lists::node)),
@@ -122,6 +123,9 @@ fn unknown(path: &str) -> Problem {
     unsupported(match path.split('/').next().unwrap_or_default() {
         "acl" => "Consul's ACL system; use `bramah token` and `bramah acl`",
         "connect" | "config" | "discovery-chain" => "the service mesh",
+        "agent" if path == "agent/metrics" => {
+            "Consul's metrics; read /metrics on the client port of each replica"
+        }
         "query" => "prepared queries",
         "event" => "user events",
         "coordinate" => "network coordinates",

@@ -76,7 +76,7 @@ fn the_services_of_a_silent_agent_stay_as_critical_and_its_sessions_end() {
 
     let waiting = api.watch("kv/lock?");
     cell.cell.replicas[0].signal(Signal::STOP);
-    waiting.join().unwrap().fails(500, "the agent is cut off");
+    waiting.join().unwrap().fails(500, "the agent reaches none");
 }
 
 #[test]
@@ -92,4 +92,26 @@ fn a_query_goes_on_while_each_replica_is_killed() {
     }
     cell.apis[0].put("kv/a", "news").ok();
     assert_eq!(waiting.join().unwrap().body, "news");
+}
+
+#[test]
+fn after_a_reboot_a_service_is_critical_until_its_check_passes() {
+    let (cell, api, dns) = (ConsulCell::start(1, &[]), Api::free(), Api::free().address);
+    let (replica, flags) = (&cell.apis[0], ["--dns-listen", &dns, "--lease", "2s"]);
+    let agent = start(&cell, &api, &flags);
+    api.put(
+        "agent/service/register",
+        json!({ "Name": "web", "Check": { "TTL": "1h", "Status": "passing" } }),
+    )
+    .ok();
+    agent.kill();
+    replica.until("health/node/host", "/0/Status", "critical");
+    let agent = start(&cell, &api, &flags);
+    replica.until("health/node/host", "/0/Status", "passing");
+    assert_eq!(replica.get("health/service/web?passing").ok(), json!([]));
+
+    agent.kill();
+    replica.until("health/node/host", "/0/Status", "critical");
+    replica.put("agent/force-leave/host", "").ok();
+    assert_eq!(replica.get("catalog/services").ok(), json!({}));
 }
