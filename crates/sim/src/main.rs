@@ -29,8 +29,8 @@ Options:
   --seed N          seed of all randomness
   --seconds N       simulated duration of the brief faults in seconds (30); a lasting one takes four times as long
   --replicas N      3 or 5 (depends on the seed)
-  --faults A,B      only these faults; 'all' (the brief ones), 'caches', 'cells', 'regions', 'disasters', 'move', 'lasting'
-                    or 'none' (depends on the seed)
+  --faults A,B      only these faults; 'all' (the brief ones), 'caches', 'cells', 'regions', 'disasters', 'move', 'lasting',
+                    'consul' or 'none' (depends on the seed)
   --far-apart 1     replicas on different continents, with suitable timeouts; 0: near each other
   --think MS        maximum pause of a worker between two calls (300)
   --leader-crashes N  instead of faults, crash this many leaders, and measure the time until clients are served again

@@ -23,6 +23,7 @@
 //! println!("{report}");
 //! ```
 
+pub mod consul;
 pub mod digests;
 pub mod events;
 pub mod exactly_once;

@@ -1,5 +1,6 @@
 //! Tests the history and the checkers with histories that are right, wrong and garbled.
 
+mod consul;
 mod digests;
 mod events;
 mod exactly_once;

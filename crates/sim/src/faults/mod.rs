@@ -9,6 +9,7 @@ mod cancelled_twins;
 mod clock_jump;
 mod clock_rate;
 mod compacted_deletion;
+mod consul_clients;
 mod copied_requests;
 mod crash;
 mod crash_at_step;
@@ -90,6 +91,7 @@ pub fn all() -> Vec<Box<dyn Fault>> {
         .chain([Box::new(dead_cell::DeadCell) as _])
         .chain(regions::all())
         .chain([Box::new(live_move::LiveMove) as _])
+        .chain(of_consul())
         .collect()
 }
 
@@ -117,6 +119,11 @@ fn of_several_cells() -> Vec<Box<dyn Fault>> {
 fn of_move() -> Vec<Box<dyn Fault>> {
     let of_cells = of_several_cells().into_iter().filter(|fault| fault.name() != crate::storm::DEAD_CELL);
     of_cells.chain([Box::new(live_move::LiveMove) as _]).collect()
+}
+
+/// The fault that brings clients of Consul's API.
+fn of_consul() -> Vec<Box<dyn Fault>> {
+    vec![Box::new(consul_clients::ConsulClients)]
 }
 
 /// The faults that last for seconds, and strike while the applications work.

@@ -6,12 +6,16 @@ use bramah_machine::planted::Bug;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{Fault, all, brief, disasters, lasting, of_caches, of_cell, of_move, of_several_cells, regions};
-use crate::storm::{DEAD_CELL, LIVE_MOVE, Plan, RANDOM_PRIORITIES, Report, Storm, UnknownFault};
+use super::{
+    Fault, all, brief, disasters, lasting, of_caches, of_cell, of_consul, of_move, of_several_cells, regions,
+};
+use crate::storm::{
+    CONSUL_CLIENTS, DEAD_CELL, LIVE_MOVE, Plan, RANDOM_PRIORITIES, Report, Storm, UnknownFault,
+};
 
 impl Plan {
-    /// Selects the faults: names separated by commas, `all` (the brief ones), `caches`, `cells`, `regions`, `move`, `disasters`, `lasting` or
-    /// `none`.
+    /// Selects the faults: names separated by commas, `all` (the brief ones), `caches`, `cells`, `regions`, `move`,
+    /// `disasters`, `lasting`, `consul` (its clients, with the seed's own brief faults or disasters) or `none`.
     ///
     /// # Errors
     /// If a name is unknown.
@@ -26,6 +30,11 @@ impl Plan {
             "move" => names_of(&of_move()),
             "disasters" => names_of(&disasters::all()),
             "caches" => names_of(&of_caches()),
+            "consul" => {
+                let fitting = [names_of(&brief()), names_of(&disasters::all())].concat();
+                let kept = self.faults.iter().filter(|name| fitting.contains(name)).cloned();
+                kept.chain(names_of(&of_consul())).collect()
+            }
             _ => {
                 let chosen: Vec<String> = names.split(',').map(|name| name.trim().to_owned()).collect();
                 match chosen.iter().find(|name| !known.contains(name)) {
@@ -97,6 +106,10 @@ impl Plan {
             Bug::RestartWaitsLong => &["restarted source"],
             Bug::TakeOverKeepsInstances => &["planned switch", "lost region"],
             Bug::SwitchUnfenced | Bug::AbandonedCellServes => &[LIVE_MOVE, "crash"],
+            Bug::ConsulLockStolen | Bug::ConsulIndexFalls | Bug::ConsulWaiterSleeps => {
+                &[CONSUL_CLIENTS, "delay", "loss"]
+            }
+            Bug::ConsulCallRepeated => &[CONSUL_CLIENTS, "reset connections"],
             _ => return,
         };
         self.faults = faults.iter().map(|name| (*name).to_owned()).collect();
@@ -146,6 +159,9 @@ impl Plan {
             6 | 18 => chosen.extend(moving_traffic.into_iter().chain(earlier_folder)),
             _ => {}
         }
+        if matches!(seed % 48, 9 | 15 | 18 | 29 | 38 | 42 | 45 | 47) {
+            chosen.push(CONSUL_CLIENTS.to_owned());
+        }
         Self {
             seed,
             replicas,
@@ -167,8 +183,9 @@ impl Storm {
             faults.retain(|fault| plan.faults.iter().any(|name| name == fault.name()));
             faults
         };
-        let [faults, cache_faults, lasting_faults, cell_faults, disasters] =
+        let [mut faults, cache_faults, lasting_faults, cell_faults, disasters] =
             [of_cell(), of_caches(), lasting::all(), of_several_cells(), disasters::all()].map(chosen);
+        faults.extend(chosen(of_consul()));
         let [incidents, brief, move_faults] = [regions::all(), regions::brief(), of_move()].map(chosen);
         if plan.leader_crashes == 0 && plan.faults.iter().any(|name| name == LIVE_MOVE) {
             return Self::run_move(plan, &move_faults);

@@ -35,6 +35,8 @@ pub(super) struct Application {
     pub(super) journal: Journal,
     /// Whether it also has clients of etcd's protocol.
     pub(super) uses_keyspace: bool,
+    /// Whether the storm has clients of Consul's API.
+    pub(super) uses_consul: bool,
     /// Signs tokens.
     pub(super) key: Key,
     /// Maximum pause of a worker between two calls.

@@ -203,7 +203,9 @@ impl Storm {
         let others = of_cell.filter(|it| it.number != self.replicas[replica].number && !it.retired);
         let peers = others.map(|it| it.member().1.peer_address).collect();
         let backups = self.restores.as_ref().map(Restores::schedule);
-        let settings = StartSettings { initial_members, peers, key_file: self.key.path(), backups };
+        let serves_consul = self.uses_consul();
+        let settings =
+            StartSettings { initial_members, peers, key_file: self.key.path(), backups, serves_consul };
         self.replicas[replica].disk.set_sync(self.sync_ms);
         let host = self.replicas[replica].host;
         let transport = self.engine.transport(host);
@@ -211,6 +213,9 @@ impl Storm {
         let main = self.replicas[replica].main(settings, mode, transport, watch);
         self.engine.start(host, main);
         self.timeline.note(Some(self.replicas[replica].number), Kind::Started, "started");
+        if serves_consul {
+            self.read_stale_from(replica);
+        }
     }
 
     pub(super) fn start_if_down(&mut self, replica: usize) {

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
 use super::Storm;
@@ -36,14 +36,8 @@ impl<'a> Http<'a> {
     /// The status and the body from the address at this place; `None` if there was no complete answer.
     pub(super) async fn ask(&self, place: usize, request: &str, body: &str) -> Option<(u16, String)> {
         let asking = async {
-            let mut stream =
-                self.application.transport.connect(&self.application.addresses[place]).await.ok()?;
-            let request =
-                format!("{request} HTTP/1.0\r\n{}content-length: {}\r\n\r\n{body}", self.headers, body.len());
-            stream.write_all(request.as_bytes()).await.ok()?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await.ok()?;
-            Some((answer.get(9..12)?.parse().ok()?, answer.split_once("\r\n\r\n")?.1.to_owned()))
+            let stream = self.application.transport.connect(&self.application.addresses[place]).await.ok()?;
+            exchange(stream, request, &self.headers, body).await.map(|(status, _, body)| (status, body))
         };
         timeout(ANSWER_LIMIT, asking).await.ok()?
     }
@@ -55,6 +49,21 @@ impl<'a> Http<'a> {
             answer => Err(format!("{request} got {answer:?}")),
         }
     }
+}
+
+/// Sends one request, and returns the status, the head and the body of the answer.
+pub(super) async fn exchange(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: &str,
+    headers: &str,
+    body: &str,
+) -> Option<(u16, String, String)> {
+    let request = format!("{request} HTTP/1.0\r\n{headers}content-length: {}\r\n\r\n{body}", body.len());
+    stream.write_all(request.as_bytes()).await.ok()?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.ok()?;
+    let (head, body) = answer.split_once("\r\n\r\n")?;
+    Some((head.get(9..12)?.parse().ok()?, head.to_owned(), body.to_owned()))
 }
 
 impl Storm {

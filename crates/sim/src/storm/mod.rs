@@ -36,6 +36,7 @@ mod snapshots;
 mod healing;
 mod keyspace_trials;
 mod http;
+mod consul;
 mod late_requests;
 mod recipes;
 mod workers;
@@ -62,11 +63,13 @@ use bramah_cell::{Cell, Change};
 use bramah_checkers::check::digests;
 use bramah_checkers::history::Recorder;
 use bramah_wire::limits::DEFAULT_PRIORITY;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::engine::{Engine, HostId, Pace, network::Link};
 pub(crate) use cells::{DEAD_CELL, Incident, LIVE_MOVE};
+pub(crate) use consul::CONSUL_CLIENTS;
 pub(crate) use disasters::Loss;
 pub use fault::Fault;
 use journal::Journal;
@@ -128,6 +131,8 @@ pub struct Storm {
     watch: Watch,
     observations: Observations,
     journal: Journal,
+    /// Each running client of Consul's API has a clone.
+    consul: Arc<Mutex<consul::Ledger>>,
     timeline: Timeline,
     recorder: Recorder,
     random: StdRng,
@@ -211,6 +216,7 @@ impl Storm {
             watch: Watch::new(timeline.clone()),
             observations: Observations::default(),
             journal: Journal::default(),
+            consul: Arc::default(),
             timeline,
             recorder: Recorder::new(crate::engine::now_ns),
             random: StdRng::seed_from_u64(plan.seed),
@@ -242,6 +248,8 @@ impl Storm {
         if storm.plan.far_apart {
             storm.network().set_usual(Link { delay_ms: INTERCONTINENTAL_MS, ..Link::default() });
         }
+        // Nothing tells the copy of a call to Consul's API from a new call.
+        storm.network().never_replay(replica::CONSUL_PORT);
         let size = storm.plan.replicas as usize;
         for (cell, number) in cells.iter().flat_map(|cell| std::iter::repeat_n(cell, size)).zip(1..) {
             let host = storm.engine.add_host(&format!("replica {number}"));
@@ -265,7 +273,10 @@ impl Storm {
     fn start_application(&mut self, number: u32) {
         let host = self.applications[number as usize];
         let application = self.application(host, number);
-        self.engine.start(host, application.main());
+        self.engine.start(host, application.clone().main());
+        if self.uses_consul() {
+            self.start_consul_clients(application);
+        }
     }
 
     fn application(&mut self, host: HostId, number: u32) -> Application {
@@ -281,6 +292,7 @@ impl Storm {
             observations: self.observations.clone(),
             journal: self.journal.clone(),
             uses_keyspace: self.plan.leader_crashes == 0,
+            uses_consul: self.uses_consul(),
             key: self.key.clone(),
             think: self.plan.think,
             stopping: Arc::clone(&self.stopping),
@@ -292,6 +304,12 @@ impl Storm {
         self.run_for(START_UP_MS);
         if !faults.is_empty() && self.plan.faults.iter().any(|name| name == RANDOM_PRIORITIES) {
             self.draw_priorities();
+        }
+        // Consul's API needs the new program, which might come late or never among many faults.
+        if self.uses_consul()
+            && let Some(upgrade) = faults.iter().find(|it| it.name() == "rolling upgrade")
+        {
+            self.strike(upgrade.as_ref());
         }
         let end = self.now_ms() + self.plan.seconds * 1_000;
         while self.now_ms() < end {
@@ -305,7 +323,7 @@ impl Storm {
                 self.strike(cache_faults[which].as_ref());
             }
             let pause = self.random.random_range(PAUSE_MS.0..=PAUSE_MS.1);
-            self.run_for(pause.min(end - self.now_ms()));
+            self.run_for(pause.min(end.saturating_sub(self.now_ms())));
         }
     }
 
@@ -344,6 +362,9 @@ impl Storm {
         self.wait_for_recovery("after the last fault");
         let addresses = self.members().map(|replica| replica.member().1.client_address).collect();
         self.check_writes(addresses, "");
+        if self.uses_consul() {
+            self.end_consul_clients();
+        }
         for (fault, trial) in std::mem::take(&mut self.trials) {
             trial(self, fault);
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bramah_cell::{Cell, LogOptions, Member, ReplicaId, Tuning, WallClock, World};
 use bramah_machine::NEWEST_VERSION;
+use bramah_server::internal::start_with_consul;
 use bramah_server::{BackupSchedule, InPlace, ServerConfig};
 use bramah_wire::limits::DEFAULT_PRIORITY;
 use parking_lot::Mutex;
@@ -25,6 +26,7 @@ pub(super) const DATA_FOLDER: &str = "/data";
 /// The ports of every replica.
 pub(super) const CLIENTS_PORT: u16 = 7_501;
 const PEERS_PORT: u16 = 7_502;
+pub(super) const CONSUL_PORT: u16 = 8_500;
 
 /// How often a process at its memory limit checks whether that has ended.
 pub(super) const MEMORY_TICK_MS: u64 = 250;
@@ -59,6 +61,7 @@ pub(super) struct StartSettings {
     /// The file with the key that verifies tokens.
     pub(super) key_file: PathBuf,
     pub(super) backups: Option<BackupSchedule>,
+    pub(super) serves_consul: bool,
 }
 
 /// A machine for a replica.
@@ -166,6 +169,7 @@ impl Replica {
         let clock = WallClock::from_fn(|| engine::system_clocks().wall_ns / 1_000_000);
         let disk = self.disk.clone();
         let backups = settings.backups.clone();
+        let consul = settings.serves_consul.then(|| network::address(self.host, CONSUL_PORT).to_string());
         let config = self.config(settings, mode);
         let (slot, number) = (Arc::clone(&self.slot), self.number);
         let (priority, has_free_memory) = (Arc::clone(&self.priority), Arc::clone(&self.has_free_memory));
@@ -173,7 +177,11 @@ impl Replica {
             // Ample, but different in each process, so that the capacity changes with the faults.
             let memory_limit = (1 << 40) + (clock.now_ms() % 1_000) * 1_000;
             let world = World { disk: disk.begin(), transport, clock };
-            match InPlace::start_with_backups(config, world, backups).await {
+            let started = match consul {
+                Some(listen) => start_with_consul(config, world, backups, listen).await,
+                None => InPlace::start_with_backups(config, world, backups).await,
+            };
+            match started {
                 Ok(replica) => {
                     replica.cell().set_leader_priority(priority.load(Ordering::Relaxed));
                     replica.cell().report_memory(memory_limit, 0);

@@ -76,6 +76,11 @@ async fn hide(application: Application, ready: oneshot::Sender<()>) {
     let mut owner = Caller::new(&application, Some(OWNER), &application.addresses[0]);
     let vault = Part::CreateDirectory(v1::CreateDirectory { path: VAULT.into(), parents: false });
     let acl = |path| Operation::SetContents(v1::SetContents { parents: true, ..set(path, OWNER) });
+    if application.uses_consul {
+        // In a cell with ACLs, Consul's keys are closed without this directory.
+        let keys = v1::CreateDirectory { path: "/consul".into(), parents: true };
+        until_done(&mut owner, Operation::CreateDirectory(keys)).await;
+    }
     // Without the first of these, the ACLs would close the keyspace to the applications.
     for step in [acl("/acl/etcd"), acl("/acl/owner"), hidden(VAULT, vault)] {
         until_done(&mut owner, step).await;

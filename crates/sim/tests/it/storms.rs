@@ -107,6 +107,48 @@ fn bugs_of_the_keyspace_are_found() {
     }
 }
 
+/// Guarantees U-1 to U-4.
+#[test]
+fn clients_of_consul_run_through_elections() {
+    let report = storm(2, &["--seconds", "8", "--far-apart", "0", "--faults", "consul clients,partition"]);
+    assert!(anomalies(&report).is_empty(), "{:?}", anomalies(&report));
+    assert!(report["faults"]["consul clients"].as_u64() > Some(0), "{report}");
+    for kind in ["swaps", "transactions", "locks", "renewals", "queries", "waiters", "heartbeats"] {
+        assert!(report["faults"][format!("Consul {kind}")].as_u64() > Some(0), "no {kind}: {report}");
+    }
+}
+
+/// Guarantee U-3.
+#[test]
+fn no_index_of_consul_falls_in_a_restore() {
+    if !is_full() {
+        return println!("LEFT OUT: it is slow, and needs --full");
+    }
+    let report = storm(1, &[&SHORT_AND_NEAR[..], &["--faults", "consul clients,restored cell"]].concat());
+    assert!(anomalies(&report).is_empty(), "{:?}", anomalies(&report));
+    assert!(report["faults"]["Consul queries"].as_u64() > Some(0), "{report}");
+}
+
+/// Guarantees U-1 to U-3: the clients of Consul's API notice when one of them is broken.
+#[test]
+fn bugs_of_consul_are_found() {
+    if !is_full() {
+        return println!("LEFT OUT: it is slow, and needs --full");
+    }
+    for (bug, shown) in [
+        ("consul-lock-stolen", "two holders"),
+        ("consul-index-falls", "the index fell"),
+        ("consul-waiter-sleeps", "slept on"),
+        ("consul-call-repeated", "was done twice"),
+    ] {
+        let found = (1..=20).any(|seed| {
+            let report = storm(seed, &["--seconds", "10", "--bug", bug]);
+            anomalies(&report).iter().any(|anomaly| anomaly.contains(shown))
+        });
+        assert!(found, "twenty seeds did not find {bug}");
+    }
+}
+
 /// Guarantees C-1 to C-3: the clients that cache notice a stale read.
 #[test]
 fn bugs_of_caches_are_found() {

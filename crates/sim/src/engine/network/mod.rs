@@ -121,6 +121,7 @@ struct State {
     counts: Counts,
     newest_arrival: BTreeMap<(HostId, HostId), u64>,
     recorded: VecDeque<Recorded>,
+    unrecorded_port: Option<u16>,
     now_ms: u64,
     trace: XxHash3_64,
 }
@@ -146,6 +147,7 @@ impl Network {
             counts: Counts::default(),
             newest_arrival: BTreeMap::new(),
             recorded: VecDeque::new(),
+            unrecorded_port: None,
             now_ms: 0,
             trace: XxHash3_64::with_seed(0),
         })))
@@ -277,6 +279,11 @@ impl Network {
         }
         state.counts.replayed += 1;
         Some(*port)
+    }
+
+    /// Keeps the connections to one port out of [`Network::replay`].
+    pub fn never_replay(&self, port: u16) {
+        self.0.lock().unrecorded_port = Some(port);
     }
 
     /// Breaks all connections between two hosts, and notifies both, as when a firewall between them lost its
@@ -425,7 +432,7 @@ impl State {
         };
         listening.arrived.push_back(number);
         wake(&mut listening.waker);
-        if !ghost {
+        if !ghost && self.unrecorded_port != Some(port) {
             if self.recorded.len() == RECORDED_CONNECTIONS {
                 self.recorded.pop_front();
             }

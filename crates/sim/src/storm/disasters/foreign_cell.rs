@@ -67,6 +67,7 @@ impl Storm {
             peers: Vec::new(),
             key_file: self.key.path(),
             backups: None,
+            serves_consul: false,
         };
         let main = foreign.main(settings, StartMode::Again, self.engine.transport(host), Watch::default());
         self.engine.start(host, main);

@@ -84,6 +84,10 @@ impl Storm {
         let backup = self.newest_cell().map(|cell| cell.backup());
         let disks: Vec<HostDisk> = self.replicas.iter().map(|replica| replica.disk.copy()).collect();
         let holder = (loss == Loss::Restored).then(|| self.strand_holder());
+        let checks_consul = loss == Loss::Restored && self.uses_consul();
+        if checks_consul {
+            self.raise_consul_indexes();
+        }
         self.move_on();
         let (subscribers, old_revision) = (self.subscribers.clone(), self.revision());
         subscribers.iter().for_each(Subscriber::forget_gaps);
@@ -122,6 +126,9 @@ impl Storm {
                     "a watch ({way:?}) reported no gap with {reason:?} {when}, but {gaps:?}"
                 ));
             }
+        }
+        if checks_consul {
+            self.check_restored_consul_indexes();
         }
         holder.into_iter().for_each(|(lock, holder)| self.expect_one_holder(&lock, &holder));
         self.fired(fault);
