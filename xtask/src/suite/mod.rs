@@ -5,6 +5,8 @@ pub mod programs;
 pub mod stores;
 pub mod condition;
 pub mod setting;
+pub mod conda;
+pub mod consul;
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};

@@ -15,11 +15,13 @@ use crate::processes::{Output, Process};
 /// The name of a Bramah cell, unless a test chooses another.
 pub const CELL: &str = "conformance";
 
-/// A program that serves etcd's protocol.
+/// A program that serves etcd's protocol, Consul's, or both.
 #[derive(Debug, Clone)]
 pub enum Store {
     Bramah(PathBuf),
     Etcd(PathBuf),
+    /// Only for a `consul::Datacenter`.
+    Consul(PathBuf),
 }
 
 #[derive(Debug)]
@@ -30,6 +32,8 @@ pub struct Member {
     pub advertised: String,
     /// The address at which the other replicas of Bramah reach it.
     pub(crate) advertised_peers: String,
+    /// Arguments for this member alone.
+    pub(crate) options: String,
 }
 
 impl Member {
@@ -39,13 +43,14 @@ impl Member {
             peers: peers.to_owned(),
             advertised: clients.to_owned(),
             advertised_peers: peers.to_owned(),
+            options: String::new(),
         }
     }
 }
 
 impl Store {
     pub fn program(&self) -> &Path {
-        let (Store::Bramah(program) | Store::Etcd(program)) = self;
+        let (Store::Bramah(program) | Store::Etcd(program) | Store::Consul(program)) = self;
         program
     }
 
@@ -76,6 +81,9 @@ impl Store {
                  --initial-cluster {}",
                 all(|(number, member)| format!("m{number}=http://{}", member.peers))
             ),
+            Store::Consul(_) => {
+                format!("agent -server -bootstrap-expect {} -data-dir data-{number}", members.len())
+            }
         }
     }
 
@@ -83,7 +91,7 @@ impl Store {
     pub fn progress_option(&self) -> &'static str {
         match self {
             Store::Bramah(_) => "--etcd-progress-interval",
-            Store::Etcd(_) => "--watch-progress-notify-interval",
+            _ => "--watch-progress-notify-interval",
         }
     }
 }
@@ -128,13 +136,18 @@ impl Cluster {
     /// Starts the members that do not run, and waits until all serve.
     pub fn revive(&mut self) -> Result<()> {
         self.spawn_missing()?;
-        self.until_serving()
+        self.until_all(|index| self.revision(index).map(drop))
     }
 
     /// Kills a member with SIGKILL, and starts it again at once.
     pub fn crash(&mut self, index: usize) -> Result<()> {
         self.processes[index] = None;
         self.spawn_missing()
+    }
+
+    /// Kills a member with SIGKILL.
+    pub fn kill(&mut self, index: usize) {
+        self.processes[index] = None;
     }
 
     /// Kills all members with SIGKILL.
@@ -148,17 +161,20 @@ impl Cluster {
         {
             let mut command = isolated(self.store.program(), &self.folder);
             command.args(self.store.arguments_in(self.name, &self.members, index).split(' '));
-            command.args(self.options.split_whitespace());
+            command
+                .args(self.options.split_whitespace())
+                .args(self.members[index].options.split_whitespace());
             let log = self.folder.join(format!("member-{}.log", index + 1));
             *process = Some(Process::start(command, &log, Output::Log)?);
         }
         Ok(())
     }
 
-    fn until_serving(&self) -> Result<()> {
+    /// Waits until `serves` succeeds for all running members.
+    pub(super) fn until_all(&self, serves: impl Fn(usize) -> Result<()>) -> Result<()> {
         // An error inside of `Ok` ends the wait at once.
         let serves = within(60, || match self.all_alive() {
-            Ok(()) => (0..self.members.len()).try_for_each(|index| self.revision(index).map(drop)).map(Ok),
+            Ok(()) => self.running().try_for_each(|(index, _)| serves(index)).map(Ok),
             ended => Ok(ended),
         });
         serves

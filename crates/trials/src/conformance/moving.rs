@@ -18,7 +18,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     tally.failures.extend(back.err().map(|error| format!("{error:#}")));
     match &setting.store {
         Store::Bramah(_) => import(setting, &etcd, tally).and_then(|()| import_from_kine(setting, tally)),
-        Store::Etcd(_) => {
+        _ => {
             tally.leave_out(&[("import", "it is a command of Bramah")]);
             Ok(())
         }

@@ -29,7 +29,7 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     // A test waits for its token to end.
     let short_tokens = match setting.store {
         Store::Bramah(_) => "--etcd-token-lifetime 2s",
-        Store::Etcd(_) => "--auth-token-ttl 2",
+        _ => "--auth-token-ttl 2",
     };
     let cluster = Cluster::new(&setting.store, &setting.folder.join("store"), 1, short_tokens)?.started()?;
     // The tests switch Auth on, and expect this user.
