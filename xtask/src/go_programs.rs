@@ -68,6 +68,13 @@ const VITESS: Release = Release {
     ..ETCD
 };
 
+const CONSUL_TEMPLATE: Release = Release {
+    name: "consul-template",
+    version: "v0.41.1",
+    programs: &[("consul-template", "github.com/hashicorp/consul-template")],
+    ..ETCD
+};
+
 const KWOK: Release = Release {
     name: "kwok",
     version: "v0.8.0",
@@ -124,6 +131,11 @@ pub fn pebble(root: &Path) -> Result<PathBuf> {
 /// A module of ours in which the packages of Vitess can be tested.
 pub fn vitess_module(root: &Path) -> Result<PathBuf> {
     VITESS.module(&cache(root)?)
+}
+
+/// The folder with `consul-template`.
+pub fn consul_template(root: &Path) -> Result<PathBuf> {
+    CONSUL_TEMPLATE.install(root)
 }
 
 /// The folder with `kwok`.

@@ -1,4 +1,4 @@
-//! `cargo xtask conformance`: lets programs that were written for etcd, and their tests, use Bramah.
+//! `cargo xtask conformance`: lets programs that were written for etcd or Consul, and their tests, use Bramah.
 
 mod side_by_side;
 mod control;
@@ -27,12 +27,14 @@ mod kubernetes_idle;
 mod kubelet;
 mod chart;
 mod floods;
+mod consul_side_by_side;
+mod consul;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail, ensure};
 use lexopt::Arg::Long;
 use lexopt::ValueExt;
 use xtask::suite::setting::Setting;
@@ -68,6 +70,16 @@ const SUITES: &[Suite] = &[
     Suite { name: "python-etcd3", run: python_clients::etcd3, cost: Cost::Small },
     Suite { name: "rust-client", run: rust_client::run, cost: Cost::Small },
     Suite { name: "java-client", run: java_client::run, cost: Cost::Small },
+    Suite { name: "consul-side-by-side", run: consul_side_by_side::run, cost: Cost::Small },
+    Suite { name: "consul-cli", run: consul::command_line::at_follower, cost: Cost::Small },
+    Suite { name: "consul-cli-agent", run: consul::command_line::at_agent, cost: Cost::Small },
+    Suite { name: "consul-template", run: consul::template::run, cost: Cost::Small },
+    Suite { name: "consul-opentofu", run: consul::opentofu::run, cost: Cost::Small },
+    Suite { name: "consul-traefik", run: consul::traefik::run, cost: Cost::Small },
+    Suite { name: "consul-prometheus", run: consul::prometheus::run, cost: Cost::Small },
+    Suite { name: "consul-spring", run: consul::spring::run, cost: Cost::Small },
+    Suite { name: "consul-nomad", run: consul::nomad::run, cost: Cost::Small },
+    Suite { name: "consul-vault", run: consul::vault::run, cost: Cost::Large },
     Suite { name: "acme", run: acme::run, cost: Cost::Large },
     Suite { name: "patroni-pool", run: patroni::behind_the_proxy, cost: Cost::Large },
     Suite { name: "vitess", run: vitess::run, cost: Cost::Large },
@@ -83,22 +95,25 @@ const SUITES: &[Suite] = &[
 ];
 
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
-    let (mut program, mut only, mut quick, mut on_etcd) = (None, Vec::new(), false, false);
+    let (mut program, mut only, mut quick) = (None, Vec::new(), false);
+    let (mut on_etcd, mut on_consul) = (false, false);
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("program") => program = Some(PathBuf::from(arguments.value()?)),
-            Long("only") => only.push(named(&arguments.value()?.string()?)?),
+            Long("only") => only.extend(named(&arguments.value()?.string()?)?),
             Long("quick") => quick = true,
             Long("on-etcd") => on_etcd = true,
+            Long("on-consul") => on_consul = true,
             other => return Err(other.unexpected().into()),
         }
     }
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
-    let store = match (program, on_etcd) {
-        (Some(_), true) => bail!("--on-etcd takes no --program"),
-        (None, true) => Store::Etcd(go_programs::etcd(&root)?.join("etcd")),
-        (program, false) => suite::bramah(&root, program)?,
+    let store = match (program, on_etcd, on_consul) {
+        (None, true, false) => Store::Etcd(go_programs::etcd(&root)?.join("etcd")),
+        (None, false, true) => Store::Consul(suite::consul::program(&root)?),
+        (program, false, false) => suite::bramah(&root, program)?,
+        _ => bail!("--program, --on-etcd and --on-consul exclude each other"),
     };
 
     let mut results = Vec::new();
@@ -106,6 +121,8 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
         let began = Instant::now();
         let left_out = |why: &str| Tally { left_out: vec![why.to_owned()], ..Tally::default() };
         let tally = match suite.cost {
+            _ if on_etcd && suite.is_for_consul() => left_out("--on-etcd"),
+            _ if on_consul && !suite.is_for_consul() => left_out("--on-consul"),
             Cost::Measurement if only.is_empty() => left_out("a measurement, which only --only starts"),
             Cost::Large if only.is_empty() && quick => left_out("--quick"),
             _ => {
@@ -118,14 +135,21 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     Ok(suite::summary(&results))
 }
 
-fn named(name: &str) -> Result<&'static str> {
-    let names = || SUITES.iter().map(|suite| suite.name);
-    let found = names().find(|known| *known == name);
-    found
-        .with_context(|| format!("{name:?} is not one of the suites: {}", Vec::from_iter(names()).join(", ")))
+/// The suite with this name. `consul` stands for all suites of Consul's API.
+fn named(name: &str) -> Result<Vec<&'static str>> {
+    let found =
+        SUITES.iter().filter(|suite| suite.name == name || (name == "consul" && suite.is_for_consul()));
+    let found = Vec::from_iter(found.map(|suite| suite.name));
+    let names = Vec::from_iter(SUITES.iter().map(|suite| suite.name)).join(", ");
+    ensure!(!found.is_empty(), "{name:?} is not one of the suites: {names}");
+    Ok(found)
 }
 
 impl Suite {
+    fn is_for_consul(&self) -> bool {
+        self.name.starts_with("consul-")
+    }
+
     fn tally(&self, root: &Path, store: &Store, quick: bool) -> Tally {
         let setting = Setting { quick, ..Setting::new(root, store) };
         suite::run(&setting, &format!("conformance/{}", self.name), self.run)
