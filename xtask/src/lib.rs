@@ -58,11 +58,12 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --program PATH  also let Prometheus scrape a cell of this program, and try alerts and dashboard
   helm                 check the Helm chart, and that the manifest for Kubernetes agrees with it, if `helm` is installed
                          --write  first generate the manifest from the chart
-  conformance          let programs that were written for etcd, and their tests, use Bramah; installs what they need
-                         --only SUITE    one suite, named as in the summary; may be repeated
-                         --quick         without Kubernetes and Patroni, and with fewer random calls
+  conformance          let programs that were written for etcd or Consul, and their tests, use Bramah; installs what they need
+                         --only SUITE    one suite, named as in the summary, or `consul` for all of that API; may be repeated
+                         --quick         without Kubernetes, Patroni and Vault, and with fewer random calls
                          --program PATH  test an existing program, instead of building one
                          --on-etcd       test etcd instead, to see whether a failure is Bramah's
+                         --on-consul     the same with Consul
   clients              lint and test the Go, Python and Java clients, and run the scenarios for all clients
                          --only PREFIX   go, python, java, scenarios, or a name in the summary; may be repeated
                          --only install  install the committed clients from a git URL, and run their examples
@@ -107,6 +108,11 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --quota BYTES  Bramah's quota, such as 16GiB, instead of its default
                          --gigabytes A,B  instead, load this many GB of pods into one replica, and compare the sizes
                          --quick      a small cluster for 40 s, with a generator that is not optimised
+                         --json       print one JSON object on one line at the end
+  bench --peer consul  puts, consistent reads and blocking queries of Consul's API, at Consul and at Bramah
+                         --quick      with a tenth of the idle queries and checks, and a generator that is not optimised
+                         --seconds S  duration of each measurement (3; with --quick 1)
+                         --turns N    number of turns of each system (3; with --quick 1); the results are medians
                          --json       print one JSON object on one line at the end
   bench --peer nginx   the same with bramah proxy and nginx, each alone on one core; installs Debian packages
                          --quick      in less than five minutes

@@ -1,4 +1,4 @@
-//! `cargo xtask bench --peer etcd` (or nginx, or nsd): compares two systems on this machine, in turn, under
+//! `cargo xtask bench --peer etcd` (or consul, nginx or nsd): compares two systems on this machine, in turn, under
 //! the same load.
 
 mod usage;
@@ -22,10 +22,12 @@ mod instructions;
 mod bulk;
 mod footprint;
 mod kubernetes;
+mod consul;
 pub(crate) mod soak;
 
 use std::ffi::OsString;
 use std::fs;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::thread;
@@ -50,7 +52,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 type Run = fn(lexopt::Parser, Option<&Path>) -> Result<ExitCode>;
 
 /// The benchmarks that have arguments and reports of their own, with the flag that selects each.
-const OTHERS: [(&str, &str, Run); 10] = [
+const OTHERS: [(&str, &str, Run); 11] = [
+    ("--peer", consul::PEER, consul::run),
     ("--peer", proxy::PEER, proxy::run),
     ("--peer", dns::PEER, dns::run),
     ("--suite", costs::SUITE, costs::run),
@@ -147,6 +150,12 @@ fn record(arguments: &[OsString], program: &Path) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Replaces this process with an optimised build of it, because the generator shares its cores with the replicas.
+fn run_optimised(root: &Path) -> Result<ExitCode> {
+    let program = workspace::optimised(root, "measure", "bramah-trials", "bramah-trials")?;
+    Err(Command::new(program).args(std::env::args_os().skip(1)).exec()).context("cannot start the generator")
+}
+
 /// Removes `--program PATH`, which all measurements accept, and returns the path.
 fn take_program(arguments: &mut Vec<OsString>) -> Result<Option<PathBuf>> {
     let Some(place) = arguments.iter().position(|word| word == "--program") else { return Ok(None) };
@@ -177,7 +186,8 @@ impl Plan {
         }
         if peer.as_deref() != Some(PEER) {
             bail!(
-                "choose the system to compare with: --peer {PEER}, --peer {} or --peer {}",
+                "choose the system to compare with: --peer {PEER}, --peer {}, --peer {} or --peer {}",
+                consul::PEER,
                 proxy::PEER,
                 dns::PEER
             );

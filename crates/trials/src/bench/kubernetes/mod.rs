@@ -18,11 +18,10 @@ mod figures;
 mod scenario;
 mod sizing;
 
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::sync::mpsc::channel;
-use std::{env, fs, thread};
+use std::{fs, thread};
 
 use anyhow::{Context, Result};
 use xtask::ports::free_addresses;
@@ -33,10 +32,10 @@ use self::figures::Figures;
 use self::plan::Plan;
 use self::replicas::Replicas;
 use self::run::Run;
-use super::Scratch;
 use super::bramah::Bramah;
 use super::cell::System;
 use super::etcd::Etcd;
+use super::{Scratch, run_optimised};
 
 pub(super) const SUITE: &str = "kubernetes";
 
@@ -79,12 +78,6 @@ pub(super) fn run(arguments: lexopt::Parser, program: Option<&Path>) -> Result<E
     } else {
         ExitCode::FAILURE
     })
-}
-
-/// Replaces this process with an optimised build of it, because the generator shares its cores with the replicas.
-fn run_optimised(root: &Path) -> Result<ExitCode> {
-    let program = workspace::optimised(root, "measure", "bramah-trials", "bramah-trials")?;
-    Err(Command::new(program).args(env::args_os().skip(1)).exec()).context("cannot start the generator")
 }
 
 /// Runs `steps` on a new cell.
