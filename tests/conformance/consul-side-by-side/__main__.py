@@ -7,7 +7,6 @@ the round ends, because all later answers would. The summary has the shortest ex
 import argparse
 import json
 import re
-import secrets
 import sys
 import time
 from collections import Counter
@@ -60,9 +59,7 @@ class Comparison:
     def round(self, seed: int) -> None:
         self.consul.erase()
         self.bramah.erase()
-        calls, story = Calls(str(seed)), [f"with --seed {seed} --rounds 1:"]
-        # Lock-delays outlive their keys.
-        calls.folder = f"k{secrets.token_hex(3)}/"
+        calls, story = Calls(seed, self.consul.version), [f"with --seed {seed} --rounds 1:"]
         apart = self.settle(EVERYTHING, calls)
         for _ in range(CALLS_IN_A_ROUND):
             if apart:

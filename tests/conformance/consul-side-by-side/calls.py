@@ -2,6 +2,7 @@
 
 from base64 import b64encode
 from random import Random
+from secrets import token_hex
 from typing import Any
 
 from server import Call
@@ -27,9 +28,11 @@ STATUSES = ["passing", "passing", "warning", "critical"]
 class Calls(Random):
     """The calls of one round. `state` has the oracle's latest answers, by route."""
 
-    def __init__(self, seed: str) -> None:
-        super().__init__(seed)
-        self.folder = ""
+    def __init__(self, seed: int, version: str) -> None:
+        super().__init__(str(seed))
+        self.version = version
+        # Lock-delays outlive their keys, and so a round.
+        self.folder = f"k{token_hex(3)}/"
         self.state: dict[str, Any] = {}
 
     def one(self, *values: Any) -> Any:
@@ -88,7 +91,9 @@ class Calls(Random):
         ]
         for fields in operations:
             if "Value" in fields:
-                fields["Value"] = b64encode(fields["Value"].encode()).decode()
+                # Consul 1.7 reports an index that it does not store, if a write changes nothing.
+                value = f"v{self.random()}" if self.version.startswith("1.7.") else fields["Value"]
+                fields["Value"] = b64encode(value.encode()).decode()
         return Call("PUT", "txn", body=[{"KV": fields} for fields in operations])
 
     def use_session(self) -> Call:

@@ -39,7 +39,9 @@ class Server:
     def __init__(self, url: str, dns_address: str | None) -> None:
         self.connection = HTTPConnection(url.removeprefix("http://").rstrip("/"), timeout=60)
         self.dns_address = dns_address
-        self.node: str = self.get("agent/self")["Config"]["NodeName"]
+        config = self.get("agent/self")["Config"]
+        self.node: str = config["NodeName"]
+        self.version: str = config["Version"]
         self.sessions: dict[str, str] = {}
         self.row_indexes: dict[str, list[int]] = {}
         self.last_reads: dict[str, tuple[int, Any]] = {}
@@ -92,6 +94,7 @@ class Server:
     def masked(self, text: str) -> str:
         for name, value in self.sessions.items():
             text = text.replace(value, name)
+        text = re.sub(r"index \d+ != \d+", "index <one> != <other>", text)
         return re.sub(rf"""(?<=["' ]){re.escape(self.node)}(?=["'.\\])""", "<node>", text)
 
     def without_indexes(self, row: dict[str, Any]) -> dict[str, Any]:
