@@ -97,7 +97,7 @@ def kind_of(it: Difference) -> tuple[str, str]:
     )
     if place == "status":
         place += f" {it.bramah['status']} for {it.consul['status']}"
-    elif place == "body" and isinstance(it.consul, str):
+    elif place == "refusal":
         place += f" {it.consul[:16]!r}"
     return it.call.kind, place
 

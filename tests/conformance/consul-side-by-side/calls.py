@@ -128,8 +128,8 @@ class Calls(Random):
     def check(self) -> str:
         return self.mostly([name for name in self.state["agent/checks"] if name[0] != "_"], CHECKS)
 
-    def service_fields(self) -> dict[str, Any]:
-        return self.some(
+    def service(self, node: str, name_field: str) -> dict[str, Any]:
+        fields = {name_field: self.choice(SERVICES)} | self.some(
             ID=self.choice(INSTANCES),
             Address=self.choice(ADDRESSES),
             Port=self.one(80, 8080),
@@ -137,13 +137,19 @@ class Calls(Random):
             Meta=self.some(version="1", Key_2="a b"),
             Weights={"Passing": self.one(1, 5), "Warning": self.one(0, 2)},
         )
+        # Consul's checks would go on showing the old name and tags of their service, and Bramah's the new.
+        instance = fields.get("ID", fields[name_field])
+        for check in self.state["health/state/"]:
+            if (check["Node"], check["ServiceID"]) == (node, instance):
+                fields |= {"ID": instance, name_field: check["ServiceName"], "Tags": check["ServiceTags"]}
+        return fields
 
     def ttl(self) -> dict[str, Any]:
         return {"TTL": "10m"} | self.some(Status=self.choice(STATUSES), Name="named", Notes="a note")
 
     def register_service(self) -> Call:
         checks = self.one({}, {"Check": self.ttl()}, {"Checks": [self.ttl() for _ in range(self.one(1, 2))]})
-        fields = {self.one("Name", "name"): self.choice(SERVICES)} | self.service_fields() | checks
+        fields = self.service("<node>", self.one("Name", "name")) | checks
         return Call("PUT", "agent/service/register", self.options("replace-existing-checks=true"), fields)
 
     def change_agent(self) -> Call:
@@ -187,7 +193,7 @@ class Calls(Random):
         if self.random() < 0.25:
             part = self.one({}, {"ServiceID": self.choice(INSTANCES)}, {"CheckID": self.choice(CHECKS)})
             return Call("PUT", "catalog/deregister", body=fields | part)
-        service = {"Service": self.choice(SERVICES)} | self.service_fields()
+        service = self.service(fields["Node"], "Service")
         owner = service.get("ID", service["Service"])
         check = {"Name": self.choice(CHECKS)} | self.some(
             Status=self.choice(STATUSES), Output="seen", ServiceID=owner
@@ -220,8 +226,14 @@ class Calls(Random):
     def resolve(self) -> Call:
         service, tag = self.choice(SERVICES), self.one("", "", "blue.", "v1.2.")
         names = [f"{tag}{service}.service", f"_{service}._{self.one('tcp', 'blue')}.service"]
-        name = self.one(*names, *names, f"{self.node()}.node", "7f000005.addr")
-        return Call("DNS", self.one("A ", "AAAA ", "SRV "), name + self.one(".consul", ".dc1.consul"))
+        kind, name = self.choice(
+            [
+                *((kind, name) for kind in ("A ", "AAAA ", "SRV ") for name in names),
+                (self.one("A ", "AAAA "), f"{self.node()}.node"),
+                ("A ", "7f000005.addr"),
+            ]
+        )
+        return Call("DNS", kind, name + self.one(".consul", ".dc1.consul"))
 
     def mistake(self) -> Call:
         key = self.folder + "a"

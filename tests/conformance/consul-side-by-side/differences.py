@@ -1,6 +1,7 @@
 """Finds where two answers differ, and lists the differences that are intended."""
 
-from collections.abc import Iterator
+import re
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -8,6 +9,17 @@ from calls import MIXED
 from server import Answer, Call
 
 ABSENT = "<absent>"
+
+# What programs may look for in a refusal.
+PHRASES = [
+    "^invalid session",
+    "^Invalid Session TTL '.*', must be between",
+    "Session id '.*' not found",
+    "No path to datacenter",
+    "too many operations",
+    "Missing (key|service) name",
+    "^Request decode failed",
+]
 
 
 @dataclass(frozen=True)
@@ -18,16 +30,59 @@ class Difference:
     consul: Any
     bramah: Any
 
+    @property
+    def place(self) -> str:
+        return f"{self.call.kind} {'.'.join(self.path)}"
+
+
+def has_same_phrases(consul: Any, bramah: Any) -> bool:
+    if not (isinstance(consul, str) and isinstance(bramah, str) and bramah):
+        return False
+    return all(re.search(phrase, bramah) for phrase in PHRASES if re.search(phrase, consul))
+
+
+# The reason, a pattern for the place, and a test of Consul's value and Bramah's.
+INTENDED: list[tuple[str, str, Callable[[Any, Any], bool]]] = [
+    ("a plain put keeps the LockIndex", rf"/{MIXED}\].*LockIndex$", lambda c, b: b != ABSENT and b > c),
+    ("all reads have an index that follows their changes", " index$", lambda _, b: b == "sound"),
+    ("the agent's checks have indexes", "^GET agent/.*Index$", lambda c, b: (c, b) == (0, "<index>")),
+    (
+        "agent/health shows checks as agent/checks does, not with blank fields",
+        r"^GET agent/health/.*\.(Type|Definition\.\w+)$",
+        lambda c, b: (not c or c == "0s") and b in (ABSENT, "ttl"),
+    ),
+    ("a field of newer versions", "ServiceSocketPath$", lambda c, b: (c, b) == (ABSENT, "")),
+    (
+        "an empty list or map in the catalog is not null",
+        "(Meta|Tags|Addresses|Services)$",
+        lambda c, b: c is None and b in ([], {}),
+    ),
+    (
+        "there is no service `consul`, and no segment",
+        r"\.(consul|\[consul consul\]|consul-network-segment)$",
+        lambda _, b: b == ABSENT,
+    ),
+    ("refusals have their own words, apart from PHRASES", " refusal$", has_same_phrases),
+    (
+        "a caller's mistake gets 400 or 404 for 500",
+        "^PUT (agent|catalog|kv)/.* status$",
+        lambda c, b: c["status"] == 500 and b["status"] in (400, 404),
+    ),
+    (
+        "removing an unknown id gets 404, as in newer versions",
+        "^PUT agent/.*/deregister/ status$",
+        lambda c, b: (c["status"], b["status"]) == (200, 404),
+    ),
+    ("DNS has no TXT records", "^DNS .* TXT ", lambda _, b: b == ABSENT),
+    ("each empty DNS answer has an SOA record", "^DNS .* authority.* SOA ", lambda c, _: c == ABSENT),
+]
+
 
 def why_intended(it: Difference) -> str | None:
-    match it.path, it.consul, it.bramah:
-        case (*_, key, "LockIndex") | (*_, key, "KV", "LockIndex"), int(reset), int(kept) if (
-            MIXED in key and kept > reset
-        ):
-            return "a plain put keeps the LockIndex"
-        case ("index",), str(), "sound":
-            return "an index never falls, and grows with each change"
-    return None
+    found = (
+        why for why, place, holds in INTENDED if re.search(place, it.place) and holds(it.consul, it.bramah)
+    )
+    return next(found, None)
 
 
 def name_of(row: Any) -> str:

@@ -81,7 +81,9 @@ class Server:
             body = self.masked(text).strip()
         if call.route == "catalog/services" and status == 200:
             body = {service: sorted(tags) for service, tags in body.items()}
-        return {"status": status, "body": body, "index": index and self.judged(call, int(index), body)}
+        # 429 and 503 tell the health of a service.
+        part = "refusal" if status not in (200, 429, 503) and isinstance(body, str) and body else "body"
+        return {"status": status, part: body, "index": index and self.judged(call, int(index), body)}
 
     def filled(self, text: str) -> str:
         def index(found: re.Match[str]) -> str:
