@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use serde_json::json;
 use xtask::ports::free_addresses;
 use xtask::suite::programs::{port, read, within};
@@ -32,7 +32,7 @@ pub(crate) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     }
     let address = configure(setting, &site)?;
     std::os::unix::fs::symlink(&nomad.program, setting.folder.join("nomad"))?;
-    let _agent = unshare.start("nomad", &format!("{CONFINED} ./nomad agent -config nomad.json"))?;
+    let agent = unshare.start("nomad", &format!("{CONFINED} ./nomad agent -config nomad.json"))?;
     let nomad = nomad.with("NOMAD_ADDR", &format!("http://{address}"));
     tally.step("Nomad registers its server and its client", || {
         site.lists("nomad?passing&tag=http", &address)?;
@@ -51,6 +51,7 @@ pub(crate) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         within(90, || nomad.prints("job deployments shop", "successful"))?;
         site.lists("shop?passing&tag=v1", &shop.address.to_string())
     })?;
+    tally.check("Nomad misses nothing in agent/self", has_no_complaint(&read(&agent.log)));
     tally.step("the leader is killed", || site.kill_leader())?;
     tally.step("the template follows a key and a service", || {
         site.put("kv/greeting", "welcome")?;
@@ -67,6 +68,13 @@ pub(crate) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         nomad.run("job stop -detach shop")?;
         site.lists("shop", "")
     })
+}
+
+fn has_no_complaint(log: &str) -> Result<()> {
+    for complaint in ["please upgrade Consul", "unable to fingerprint consul"] {
+        ensure!(!log.contains(complaint), "its log says {complaint:?}");
+    }
+    Ok(())
 }
 
 /// Returns the address of Nomad's API.

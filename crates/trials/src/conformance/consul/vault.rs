@@ -1,6 +1,7 @@
 //! Two Vault servers keep their data in the cell, and elect the active one with a lock.
 
-use std::fs;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use anyhow::{Result, ensure};
 use serde_json::json;
@@ -13,6 +14,9 @@ use xtask::suite::tally::Tally;
 use super::site::{Site, text};
 use super::tool::Tool;
 use crate::conformance::control::Running;
+
+/// Longer than the lease of an agent. Three of these are longer than Vault's session lives without a renewal.
+const HANG: Duration = Duration::from_secs(15);
 
 pub(crate) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     // Otherwise a database driver in Vault asks the metadata services of clouds when it is loaded.
@@ -55,6 +59,23 @@ pub(crate) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
             site.datacenter.cluster.kill(index);
             site.until_serving()?;
             is_still_active(&site, &format!("b{index}"))
+        })?;
+    }
+    site.datacenter.revive()?;
+    for (index, server) in site.datacenter.cluster.running() {
+        if site.datacenter.is_consul() {
+            tally.leave_out(&[("servers that hang", "Consul can fail a write meanwhile")]);
+            break;
+        }
+        tally.step(&format!("it stays active while server {} hangs", index + 1), || {
+            server.suspend()?;
+            let began = Instant::now();
+            while began.elapsed() < HANG {
+                thread::sleep(HANG / 5);
+                is_still_active(&site, "c")?;
+            }
+            server.resume()?;
+            site.until_serving()
         })?;
     }
     first_server.process.kill();
