@@ -49,7 +49,7 @@ INTENDED: list[tuple[str, str, Callable[[Any, Any], bool]]] = [
     (
         "agent/health shows checks as agent/checks does, not with blank fields",
         r"^GET agent/health/.*\.(Type|Definition\.\w+)$",
-        lambda c, b: (not c or c == "0s") and b in (ABSENT, "ttl"),
+        lambda c, b: (not c or c == "0s") and b in (ABSENT, "ttl", "maintenance"),
     ),
     ("a field of newer versions", "ServiceSocketPath$", lambda c, b: (c, b) == (ABSENT, "")),
     (

@@ -32,7 +32,8 @@ class Call:
         return json.dumps(self.body) if isinstance(self.body, dict | list) else self.body or ""
 
     def __str__(self) -> str:
-        return f"{self.method} {self.route}{self.rest} {self.text:.1000}".strip()
+        body = "" if self.body is None else json.dumps(self.body)
+        return f"{self.method} {self.route}{self.rest} {body:.1000}".strip()
 
 
 class Server:
