@@ -150,7 +150,10 @@ class Calls(Random):
     def register_service(self) -> Call:
         checks = self.one({}, {"Check": self.ttl()}, {"Checks": [self.ttl() for _ in range(self.one(1, 2))]})
         fields = self.service("<node>", self.one("Name", "name")) | checks
-        return Call("PUT", "agent/service/register", self.options("replace-existing-checks=true"), fields)
+        # Replacing the checks would also end maintenance at Consul, but not at Bramah.
+        has_maintenance = any(name.startswith("_service") for name in self.state["agent/checks"])
+        query = "" if has_maintenance else self.options("replace-existing-checks=true")
+        return Call("PUT", "agent/service/register", query, fields)
 
     def change_agent(self) -> Call:
         check = self.ttl() | {"Name": self.choice(CHECKS)} | self.some(ID="disk", ServiceID=self.instance())

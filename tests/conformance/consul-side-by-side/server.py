@@ -77,7 +77,7 @@ class Server:
         if call.route == "session/create" and status == 200:
             self.sessions[f"<session-{len(self.sessions) + 1}>"] = json.loads(text)["ID"]
         try:
-            body = json.loads(self.masked(text), object_hook=self.without_indexes)
+            body = json.loads(self.masked(text), object_hook=self.comparable)
         except ValueError:
             body = self.masked(text).strip()
         if call.route == "catalog/services" and status == 200:
@@ -100,7 +100,7 @@ class Server:
         text = re.sub(r"index \d+ != \d+", "index <one> != <other>", text)
         return re.sub(rf"""(?<=["' ]){re.escape(self.node)}(?=["'.\\])""", "<node>", text)
 
-    def without_indexes(self, row: dict[str, Any]) -> dict[str, Any]:
+    def comparable(self, row: dict[str, Any]) -> dict[str, Any]:
         """Numbers the indexes of each key, so that they must move at the same calls. Others must be set."""
         for field in ("CreateIndex", "ModifyIndex"):
             if row.get(field) and "Key" in row:
@@ -112,6 +112,9 @@ class Server:
                 row[field] = "<index>"
         if row.get("Service") == "consul":
             row |= {"Port": "<port>", "Meta": "<versions>"}
+        # Bramah shows the old field Checks of a session in NodeChecks.
+        if "NodeChecks" in row and "Checks" in row:
+            row["NodeChecks"] = sorted({*(row["NodeChecks"] or []), *row.pop("Checks")})
         if row.get("ContentHash"):
             row["ContentHash"] = "<hash>"
         if row.get("Node") == "<node>" and "Address" in row and row.get("ID"):
