@@ -10,7 +10,13 @@ use bramah_consul::registrations::{agent_check, agent_service, meta};
 
 use crate::hcl;
 
-const SETTINGS: [&str; 6] = ["Service", "Services", "Check", "Checks", "NodeName", "NodeMeta"];
+/// The fields that have an effect. Any other may be a typing mistake, such as one that leaves a service without its check.
+const SETTINGS: &str = "Service Services Check Checks NodeName NodeMeta";
+const OF_SERVICE: &str =
+    "ID Name Address Port Tags Meta Weights SocketPath TaggedAddresses EnableTagOverride Check Checks";
+const OF_CHECK: &str = "ID CheckID Name ServiceID Status Notes TTL Interval Timeout HTTP Method Header Body DisableRedirects \
+    TCP TCPUseTLS GRPC GRPCUseTLS Args ScriptArgs TLSServerName TLSSkipVerify SuccessBeforePassing FailuresBeforeWarning \
+    FailuresBeforeCritical DeregisterCriticalServiceAfter";
 
 #[derive(Clone, Debug, Default)]
 pub struct Config {
@@ -34,8 +40,7 @@ impl Config {
     }
 
     fn add_fields(&mut self, fields: Fields<'_>) -> problem::Result<Vec<String>> {
-        let unknown = fields.names().filter(|name| !SETTINGS.iter().any(|known| is_same_name(name, known)));
-        let mut ignored = Vec::from_iter(unknown.map(with_advice));
+        let mut ignored = Vec::from_iter(unknown(fields, SETTINGS).map(with_advice));
         if fields.has("NodeName") {
             self.node_name = fields.get("NodeName")?;
         }
@@ -48,12 +53,17 @@ impl Config {
                     service.id
                 )));
             }
-            ignored.extend(fields.has("Token").then(|| format!("the token of {}", service.id)));
+            let of_checks =
+                fields.objects(["Check", "Checks"])?.into_iter().flat_map(|it| unknown(it, OF_CHECK));
+            ignored.extend(
+                unknown(fields, OF_SERVICE).chain(of_checks).map(|name| format!("{name} in {}", service.id)),
+            );
             service.checks.iter().for_each(|(id, check)| self.note_script(id, check));
             self.join.services.push(service);
         }
         for fields in fields.objects(["Check", "Checks"])? {
             let mut lone = agent_check(fields)?;
+            ignored.extend(unknown(fields, OF_CHECK).map(|name| format!("{name} in {}", lone.id)));
             lone.check.is_from_file = true;
             self.note_script(&lone.id, &lone.check);
             self.join.checks.push(lone);
@@ -66,6 +76,10 @@ impl Config {
             self.scripts.insert(id.to_owned(), command.clone());
         }
     }
+}
+
+fn unknown<'a>(fields: Fields<'a>, known: &'static str) -> impl Iterator<Item = &'a str> {
+    fields.names().filter(move |name| !known.split(' ').any(|known| is_same_name(name, known)))
 }
 
 /// The name of an ignored setting, and what takes its place.
@@ -88,10 +102,10 @@ mod tests {
 
     #[test]
     fn scripts_need_the_flag_and_stay_on_the_host() {
-        let text = r#"data_dir = "x" service { name = "web" check { id = "disk" args = ["secret"] interval = "1s" } }"#;
+        let text = r#"data_dir = "x" service { name = "web" prot = 80 check { id = "disk" args = ["secret"] interval = "1s" } }"#;
         assert!(Config::default().add(text, false).unwrap_err().contains("--enable-local-script-checks"));
         let mut config = Config::default();
-        assert_eq!(config.add(text, true).unwrap(), ["data_dir"]);
+        assert_eq!(config.add(text, true).unwrap(), ["data_dir", "prot in web"]);
         assert_eq!(config.scripts["disk"], ["secret"]);
         assert!(!serde_json::to_string(&config.join).unwrap().contains("secret"));
     }

@@ -44,7 +44,7 @@ async fn answer(host: &Arc<Host>, request: Request<Incoming>) -> Result<Response
     let (head, body) = request.into_parts();
     let target = Target::of(&head)?;
     if target.path.starts_with(agent_calls::PREFIX) {
-        return Err(denied());
+        return Err(denied("act as the agent"));
     }
     let body = read_body(body, MAX_BODY_BYTES, |_| Ok(())).await?;
     let request = Request::builder()

@@ -46,8 +46,8 @@ pub fn invalid(text: impl Display) -> Problem {
     Kind::Invalid.because(text)
 }
 
-pub fn denied() -> Problem {
-    Kind::Denied.because("Permission denied")
+pub fn denied(what: impl Display) -> Problem {
+    Kind::Denied.because(format_args!("Permission denied: the caller may not {what}"))
 }
 
 pub fn unavailable(text: impl Display) -> Problem {

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use bramah_consul::problem::{Result, denied};
+use bramah_consul::problem::Result;
 use bramah_consul::request::Target;
 use bramah_machine::internal::consul::{Operation, Rights};
+use bramah_machine::{Path, Right};
 use bramah_server_front::admission::Share;
 use bytes::Bytes;
 
 use crate::draft::Draft;
+use crate::failures::{denied_file, denied_key};
 use crate::files::node_path;
 use crate::service::Consul;
 use crate::writer::{Applied, Caller};
@@ -39,21 +41,30 @@ impl Call {
         self.consul.write(&self.caller, operation).await
     }
 
-    /// Asks the leader before it refuses, because this replica may not have a permission yet.
-    pub(crate) async fn permit(&self, may: impl Fn(Rights<'_>) -> bool) -> Result<()> {
+    /// Asks the leader before it says no, because this replica may not have a permission yet.
+    pub(crate) async fn may(&self, may: impl Fn(Rights<'_>) -> bool) -> Result<bool> {
         let principal = &self.caller.identity.principal;
         let may =
             || self.consul.front.cell.read(|state| !state.uses_acls() || may(Rights { state, principal }));
-        if may() || Box::pin(self.consul.barrier(&self.caller)).await.map(|()| may())? {
+        Ok(may() || Box::pin(self.consul.barrier(&self.caller)).await.map(|()| may())?)
+    }
+
+    /// The state decides when it applies a write. This only keeps strangers from filling the log.
+    pub(crate) async fn permit_key(&self, key: &str) -> Result<()> {
+        if self.may(|rights| rights.may(key, Right::Write)).await? {
             Ok(())
         } else {
-            Err(denied())
+            Err(denied_key("write", key))
         }
+    }
+
+    pub(crate) async fn permit_file(&self, path: &Path) -> Result<()> {
+        if self.may(|rights| rights.may_write(path)).await? { Ok(()) } else { Err(denied_file(path)) }
     }
 
     /// Acting for a node needs the right to write its file.
     pub(crate) async fn permit_node(&self, node: &str) -> Result<()> {
-        self.permit(|rights| rights.may_write(&node_path(node))).await
+        self.permit_file(&node_path(node)).await
     }
 
     pub(crate) async fn edit(

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use bramah_consul::keeper::{Finding, Findings};
-use bramah_consul::problem::{Kind, Result, denied, invalid};
+use bramah_consul::problem::{Kind, Result, invalid};
 use bramah_consul::records::{Check, Checks, Health, Node, SERF_HEALTH, Service};
 use bramah_machine::Path;
 use bramah_machine::internal::consul::{FileEdit, Rights, Uuid};
 use twox_hash::XxHash3_64;
 
 use crate::catalog::{File, Host};
+use crate::failures::denied_file;
 use crate::files::{self, Encoded, RESERVE_BYTES};
 
 pub(crate) struct Draft<'a> {
@@ -130,8 +131,8 @@ impl<'a> Draft<'a> {
         let mut edits = Vec::new();
         let mut replace = |old: Vec<&File>, new: Option<(Path, Encoded)>| {
             // A caller without the right must not learn whether it would change anything.
-            if new.as_ref().is_some_and(|(path, _)| !rights.may_write(path)) {
-                return Err(denied());
+            if let Some((path, _)) = new.as_ref().filter(|(path, _)| !rights.may_write(path)) {
+                return Err(denied_file(path));
             }
             let (same, others): (Vec<_>, _) =
                 old.into_iter().partition(|old| new.as_ref().is_some_and(|new| new.0 == old.path));

@@ -2,6 +2,7 @@
 
 use bramah_cell::Outage;
 use bramah_consul::problem::{Kind, Problem, denied, unavailable};
+use bramah_machine::Path;
 use bramah_machine::internal::consul::{Error, MAX_KEY_BYTES, MAX_SESSIONS};
 use bramah_server_front::translate::refused_for;
 use bramah_wire::v1::Failure;
@@ -21,6 +22,14 @@ pub(crate) fn of_cell(failure: impl Into<Failure>) -> Problem {
     }
 }
 
+pub(crate) fn denied_key(verb: &str, key: &str) -> Problem {
+    denied(format_args!("{verb} the key {key:?}, which has the ACLs of the nearest directory in /consul"))
+}
+
+pub(crate) fn denied_file(path: &Path) -> Problem {
+    denied(format_args!("write {path}"))
+}
+
 pub(crate) fn of_outage(outage: Outage) -> Problem {
     if outage.is_stall() { unavailable(outage) } else { unavailable("No cluster leader") }
 }
@@ -35,7 +44,7 @@ pub(crate) fn of_table(error: Error) -> Problem {
         }
         Error::TooLarge => Kind::TooLarge
             .because(format_args!("the result or a key is too large; a key may have {MAX_KEY_BYTES} bytes")),
-        Error::Denied => denied(),
+        Error::Denied => denied("use one of these keys, or the session of another principal"),
         Error::Overtaken => {
             Kind::Overloaded.because("too many callers change this registration at once; try again")
         }

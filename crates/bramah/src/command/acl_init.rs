@@ -10,8 +10,6 @@ const ADMINS_FILE: &str = "/acl/admins";
 /// Once a cell has ACLs, only those in this file may use etcd's protocol, unless its Auth is enabled.
 pub(super) const ETCD_FILE: &str = "/acl/etcd";
 
-const CONSUL_KEYS: &str = "/consul";
-
 /// Number of files whose ACLs are changed in one step.
 const FILES_AT_ONCE: usize = 100;
 
@@ -39,12 +37,7 @@ pub(super) async fn init(client: &Client, admins: &[String]) -> Result<bool, Fai
     if keeps_etcd {
         steps.extend([TxnOp::set(ETCD_FILE, "*\n"), TxnOp::set_acl(ETCD_FILE, closed(AclNames::default()))]);
     }
-    // Consul's keys would be closed to everybody without this directory.
-    if client.stat("/services/.nodes").await.is_ok()
-        && client.stat(CONSUL_KEYS).await.is_err_and(|error| error.code() == Code::NotFound)
-    {
-        steps.push(TxnOp::mkdir_all(CONSUL_KEYS));
-    }
+    steps.extend(for_consul(client).await);
     steps.extend(open_files(client).await?.into_iter().take(FILES_AT_ONCE));
     let done = client.txn().when([Guard::absent(ADMINS_FILE)]).then(steps).commit().await.map_err(refused)?;
     if !done.held {
@@ -57,6 +50,28 @@ pub(super) async fn init(client: &Client, admins: &[String]) -> Result<bool, Fai
         let _ = client.txn().then(files.to_vec()).commit().await?;
     }
     Ok(keeps_etcd)
+}
+
+/// If the cell serves Consul's API: keeps its keys open, which they are not without `/consul`, and reserves the ACLs of the
+/// nodes that the cell has made by itself.
+async fn for_consul(client: &Client) -> Vec<TxnOp> {
+    const NODES: &str = "/services/.nodes";
+    let Ok(nodes) = client.list(NODES).await else { return Vec::new() };
+    let cell = client.session().map(|session| session.cell).unwrap_or_default();
+    let own = nodes
+        .iter()
+        .find(|node| node.name.eq_ignore_ascii_case(&cell))
+        .map(|node| format!("{NODES}/{}", node.name));
+    let mut steps = Vec::new();
+    if client.stat("/consul").await.is_err_and(|error| error.code() == Code::NotFound) {
+        steps.push(TxnOp::mkdir_all("/consul"));
+    }
+    for path in ["/services", NODES, "/services/.agents"].map(str::to_owned).into_iter().chain(own) {
+        if let Some(stat) = client.stat(&path).await.ok().filter(|stat| stat.acl.change_acl.is_empty()) {
+            steps.push(TxnOp::set_acl(path, AclNames { change_acl: ADMINS.to_owned(), ..stat.acl }));
+        }
+    }
+    steps
 }
 
 /// Checks that a line of the file would list this principal alone.

@@ -31,8 +31,9 @@ pub async fn run(shared: &Shared, args: AgentArgs) -> Result<(), Failure> {
     let local =
         Arc::new(Files { places: args.config_dir, allows_scripts: args.enable_local_script_checks, token });
     let config = local.config().map_err(Failure::usage)?;
+    let node = args.node.or(config.node_name.clone()).unwrap_or_else(host_name);
     let client = tokio::select! {
-        client = connect(shared, args.lease) => client?,
+        client = connect(shared, &node, args.lease) => client?,
         () = signals.next() => return Ok(()),
     };
     let advertise = match args.advertise.filter(|address| !address.is_unspecified()) {
@@ -41,7 +42,6 @@ pub async fn run(shared: &Shared, args: AgentArgs) -> Result<(), Failure> {
             .await
             .ok_or_else(|| Failure::usage("cannot find this host's address; use --advertise"))?,
     };
-    let node = args.node.or(config.node_name.clone()).unwrap_or_else(host_name);
     let options = Options {
         node: node.clone(),
         advertise: advertise.to_string(),
@@ -82,9 +82,9 @@ fn refused(why: impl ToString) -> Failure {
 }
 
 /// A host may start before the cell does.
-async fn connect(shared: &Shared, lease: Duration) -> Result<Client, Failure> {
+async fn connect(shared: &Shared, node: &str, lease: Duration) -> Result<Client, Failure> {
     loop {
-        match client_with_lease(shared, "bramah agent", lease).await {
+        match client_with_lease(shared, &format!("bramah agent of {node:.64}"), lease).await {
             Err(failure) if failure.exit == Exit::Unavailable => {
                 tracing::warn!("waiting for the cell: {}", failure.message)
             }

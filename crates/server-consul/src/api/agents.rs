@@ -3,7 +3,7 @@
 use bramah_consul::agent_calls::{Holdings, Join};
 use bramah_consul::fields::undecodable;
 use bramah_consul::keeper::{Finding, Findings};
-use bramah_consul::problem::{Kind, Result, denied, unsupported};
+use bramah_consul::problem::{Kind, Result, unsupported};
 use bramah_consul::records::{Checks, Health};
 use bramah_dns::direct::{Reply, Responder, Transport};
 
@@ -11,6 +11,7 @@ use crate::answer::Answer;
 use crate::blocking::Scene;
 use crate::call::Call;
 use crate::draft::Draft;
+use crate::failures::denied_file;
 use crate::files::node_path;
 
 fn node_of(call: &Call) -> Result<&str> {
@@ -107,7 +108,7 @@ fn configure(draft: &mut Draft<'_>, Join { address, meta, services, checks, .. }
 pub(super) fn holdings(Scene { call, catalog, rights, .. }: Scene<'_>) -> Result<Answer> {
     let name = node_of(call)?;
     if !rights.may_write(&node_path(name)) {
-        return Err(denied());
+        return Err(denied_file(&node_path(name)));
     }
     let host = catalog.host(name).cloned().unwrap_or_default();
     let services = host.registered().map(|it| it.service.clone()).collect();

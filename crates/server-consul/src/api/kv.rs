@@ -1,6 +1,6 @@
 //! `kv/`: reads and writes single keys and prefixes.
 
-use bramah_consul::problem::{Kind, Result, denied, invalid};
+use bramah_consul::problem::{Kind, Result, invalid};
 use bramah_machine::Right;
 use bramah_machine::internal::consul::{Error, Operation, Step, Uuid, Verb};
 use http::StatusCode;
@@ -21,7 +21,7 @@ pub(super) fn query(call: &Call) -> Result<(Topic, Render)> {
 
 fn get(Scene { call, table, rights, .. }: Scene<'_>) -> Result<Answer> {
     match table.keys.get(call.name()) {
-        _ if !rights.may(call.name(), Right::Read) => Err(denied()),
+        _ if !rights.may(call.name(), Right::Read) => Err(failures::denied_key("read", call.name())),
         None => Ok(Answer::default().with(StatusCode::NOT_FOUND)),
         Some(entry) if call.target.has("raw") => Ok(Answer::text(entry.value.clone())),
         Some(entry) => Ok(Answer::json([shapes::entry(call.name(), entry, true)])),
@@ -77,8 +77,7 @@ pub(super) fn session_id(text: &str) -> Result<Uuid> {
 
 async fn change(call: &Call, verb: Verb) -> Result<Answer> {
     let flags = call.target.number("flags")?.unwrap_or(0);
-    // The state decides when it applies the call. This only keeps strangers from filling the log.
-    call.permit(|rights| rights.may(call.name(), Right::Write)).await?;
+    call.permit_key(call.name()).await?;
     match call
         .write(Operation::Txn(vec![Step { verb, key: call.name().into(), value: call.body.clone(), flags }]))
         .await?

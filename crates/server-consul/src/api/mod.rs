@@ -129,7 +129,7 @@ fn unknown(path: &str) -> Problem {
         "query" => "prepared queries",
         "event" => "user events",
         "coordinate" => "network coordinates",
-        "snapshot" => "Consul's snapshots; use `bramah snapshot`, or `consul kv export`",
+        "snapshot" => "Consul's snapshots; use `bramah backup`, or `consul kv export`",
         "operator" => "Consul's operator API; use `bramah member` and `bramah status`",
         _ => return unsupported(format_args!("/v1/{path}")),
     })

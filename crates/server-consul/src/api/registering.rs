@@ -117,7 +117,7 @@ pub(super) async fn heartbeat(call: &Call) -> Result<Answer> {
         Ok(path) => path,
         Err(_) => consul.barrier(&call.caller).await.map(|()| file())?.await?,
     };
-    call.permit(|rights| rights.may_write(&path)).await?;
+    call.permit_file(&path).await?;
     // The keeper comes first, so that the status is compared after any expiry that it was writing.
     if call.agent.is_none() {
         consul.heartbeats.renew(id.clone()).await?;

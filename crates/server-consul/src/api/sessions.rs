@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bramah_consul::duration;
 use bramah_consul::fields::{self, Fields};
-use bramah_consul::problem::{Kind, Result};
+use bramah_consul::problem::{Kind, Result, denied};
 use bramah_consul::records::SERF_HEALTH;
 use bramah_consul::registrations::refuse_tenants;
 use bramah_machine::Right;
@@ -24,7 +24,9 @@ const LOCK_DELAY: Duration = Duration::from_secs(15);
 pub(super) async fn create(call: &Call) -> Result<Answer> {
     let body = if call.body.is_empty() { Value::Null } else { fields::parse(&call.body)? };
     let terms = terms(Fields::of(&body)?, call.own_node())?;
-    call.permit(|rights| !rights.principal.name().is_empty() || rights.may("", Right::Write)).await?;
+    if !call.may(|rights| !rights.principal.name().is_empty() || rights.may("", Right::Write)).await? {
+        return Err(denied("create a session without a token, or the right to write /consul"));
+    }
     call.consul.barrier(&call.caller).await?;
     // If a check fails after this, the leader ends the session.
     if let Some(objection) = call.consul.objection(&*call.consul.catalog().await?, &terms) {

@@ -6,7 +6,6 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bramah_consul::fields::{self, Fields, undecodable};
 use bramah_consul::problem::{Kind, Result, invalid, unsupported};
 use bramah_consul::registrations::refuse_tenants;
-use bramah_machine::Right;
 use bramah_machine::internal::consul::{Error, MAX_STEPS, Operation, Reply, Rights, Step, Uuid, Verb};
 use http::StatusCode;
 use serde_json::Value;
@@ -58,7 +57,9 @@ pub(super) async fn apply(call: &Arc<Call>) -> Result<Answer> {
 
 async fn permitted_step(call: &Call, operation: &Value) -> Result<Step> {
     let step = step(Fields::of(operation)?)?;
-    call.permit(|rights| !step.verb.writes() || rights.may(&step.key, Right::Write)).await?;
+    if step.verb.writes() {
+        call.permit_key(&step.key).await?;
+    }
     Ok(step)
 }
 

@@ -32,6 +32,7 @@ fn acls_protect_keys_sessions_and_services_and_changes_are_audited() {
     ] {
         cell.cell.json(&Vec::from_iter(["--token-file", &file].into_iter().chain(command.split(' '))));
     }
+    assert!(!cell.cell.run(&["acl", "set", "/services", "--write", "vault"]).status.success());
     waiting.join().unwrap().fails(403, "Permission denied");
     outdated.get("kv/open").fails(403, "ACL not found");
     assert_eq!(anybody.get("kv/?keys").ok(), json!(["open"]));
@@ -44,7 +45,7 @@ fn acls_protect_keys_sessions_and_services_and_changes_are_audited() {
     );
     anybody
         .put("agent/service/register", json!({ "Name": "vault", "ID": "other" }))
-        .fails(403, "Permission denied");
+        .fails(403, "may not write /services/vault/");
 
     let records = look_until(|| std::fs::read_to_string(&audit).unwrap(), |it| it.contains("consul_session"));
     assert!(
