@@ -51,6 +51,11 @@ INTENDED: list[tuple[str, str, Callable[[Any, Any], bool]]] = [
         r"^GET agent/health/.*\.(Type|Definition\.\w+)$",
         lambda c, b: (not c or c == "0s") and b in (ABSENT, "ttl", "maintenance"),
     ),
+    (
+        "of two unavailable instances, Consul names the status of either",
+        "^GET agent/health/service/name/ body$",
+        lambda c, b: sorted(map(str, (c, b))) == ["critical", "maintenance"],
+    ),
     ("a field of newer versions", "ServiceSocketPath$", lambda c, b: (c, b) == (ABSENT, "")),
     (
         "an empty list or map in the catalog is not null",
