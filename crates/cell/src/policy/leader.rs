@@ -116,22 +116,24 @@ impl Round<'_> {
         COMMIT_LIMIT.max(self.view.tuning.election_max * 2) + allowance * 2 + sync * SYNCS
     }
 
-    /// Whether the answers of a majority with working disks are much older, or stall much more often, than they would for
-    /// any voter of a majority without this leader.
+    /// Whether the answers of the majority that this leader serves are much older, or stall much more often, than they
+    /// would for any voter of a majority without this leader.
     fn is_starved(&self) -> bool {
         let view = self.view;
-        let age =
-            view.of_majority(|peer| if peer.condition.disk_is_stalled { None } else { peer.answer_age });
+        // A voter that cannot forward may acknowledge entries promptly, but the clients are at the others.
+        let is_served = |peer: &Peer| !peer.condition.disk_is_stalled && self.can_forward(peer.id);
+        let age = view.of_majority(|peer| peer.answer_age.filter(|_| is_served(peer)));
         let excess = age.unwrap_or_default().saturating_sub(view.tuning.election_max);
         let stalls = view.majority_stalls(|peer| peer.stall_percent).unwrap_or(0);
         let better = view.voters().filter(|peer| peer.is_up()).filter(|peer| {
             is_much_nearer(view, peer, excess)
                 || peer.condition.max_stall_percent.is_some_and(|most| stalls > most)
         });
-        // A voter also speaks for those that this leader cannot ask.
+        // A voter also speaks for those that this leader cannot ask, and for those that cannot ask this leader. These
+        // do not learn of its losses, and so probe too seldom to show that their own links are better.
+        let is_apart = |peer: &Peer| !peer.is_up() || !self.can_forward(peer.id);
         let speaks_for = |peer: &Peer, id| {
-            peer.id == id
-                || peer.condition.fit_voters.contains(&id) && view.peer(id).is_some_and(|it| !it.is_up())
+            peer.id == id || peer.condition.fit_voters.contains(&id) && view.peer(id).is_some_and(is_apart)
         };
         view.is_majority(|id| better.clone().any(|peer| speaks_for(peer, id)))
             && self.others_could_commit()

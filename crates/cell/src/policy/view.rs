@@ -207,12 +207,13 @@ impl View {
         })
     }
 
-    /// The packet loss of the best majority that could commit, by one of its two measures.
+    /// The packet loss of the best majority that could commit and forward requests, by one of its two measures.
     pub(crate) fn majority_stalls(&self, percent: fn(&Peer) -> u32) -> Option<u32> {
-        self.of_majority(|peer| peer.commit_cost().map(|_| percent(peer)))
+        let counts = |peer: &Peer| peer.commit_cost().is_some() && !peer.condition.cannot_forward;
+        self.of_majority(|peer| counts(peer).then(|| percent(peer)))
     }
 
-    /// Whether every majority that could commit needs a link that loses packets.
+    /// Whether every such majority needs a link that loses packets.
     pub(crate) fn loses_packets(&self) -> bool {
         self.majority_stalls(|peer| peer.stall_percent) > Some(0)
     }
