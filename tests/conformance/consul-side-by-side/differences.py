@@ -78,6 +78,12 @@ INTENDED: list[tuple[str, str, Callable[[Any, Any], bool]]] = [
         "^PUT agent/.*/deregister/ status$",
         lambda c, b: (c["status"], b["status"]) == (200, 404),
     ),
+    (
+        "a transaction that only reads has the facts of its query only in the headers",
+        r"^PUT txn body\.(Index|LastContact|KnownLeader|ConsistencyLevel)$",
+        lambda _, b: b == ABSENT,
+    ),
+    ("a name with addresses is never an alias", "^DNS .*AAAA.* CNAME ", lambda _, b: b == ABSENT),
     ("DNS has no TXT records", "^DNS .* TXT ", lambda _, b: b == ABSENT),
     ("each empty DNS answer has an SOA record", "^DNS .* authority.* SOA ", lambda c, _: c == ABSENT),
 ]

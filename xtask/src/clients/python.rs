@@ -22,9 +22,14 @@ pub(super) fn interpreter(setting: &Setting) -> Result<PathBuf> {
 
 pub(super) fn lint(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let python = interpreter(setting)?;
-    for (name, line) in
-        [("ruff", "ruff check"), ("ruff-format", "ruff format --check"), ("mypy", "mypy --strict")]
-    {
+    for (name, line) in [
+        ("ruff", "ruff check"),
+        ("ruff-format", "ruff format --check"),
+        ("mypy", "mypy --strict"),
+        ("ruff-consul", "ruff check ../../tests/conformance/consul-side-by-side"),
+        ("ruff-format-consul", "ruff format --check ../../tests/conformance/consul-side-by-side"),
+        ("mypy-consul", "mypy --strict ../../tests/conformance/consul-side-by-side"),
+    ] {
         let mut tool = command(&python, &["-m"]);
         tool.args(line.split(' ')).current_dir(package(setting));
         tool.envs(["RUFF_CACHE_DIR", "MYPY_CACHE_DIR"].map(|variable| (variable, setting.folder.join(name))));

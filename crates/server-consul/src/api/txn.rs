@@ -108,7 +108,11 @@ fn answer(call: &Call, steps: &[Step], applied: Applied) -> Result<Answer> {
     let found = match applied {
         Ok(Reply::Entries(found)) => found,
         Ok(Reply::Done | Reply::Session(_)) => Vec::new(),
-        Err(Error::Steps(failed)) => {
+        Err(Error::Steps(mut failed)) => {
+            // Consul examines the lock-delays before it takes any step.
+            if failed.iter().any(|(_, error)| *error == Error::Delayed) {
+                failed.retain(|(_, error)| *error == Error::Delayed);
+            }
             return Ok(conflict(
                 failed.into_iter().map(|(at, error)| (at, explain(&steps[at], error))).collect(),
             ));
