@@ -15,6 +15,7 @@ from urllib.request import Request, urlopen
 import schemathesis
 
 URL, TOKEN = os.environ["CELL_URL"], os.environ["CELL_TOKEN"]
+CONSUL_URL = "http://" + os.environ["CONSUL_ADDRESS"]
 LONGEST_MS = 60_000
 ACL = {"read": "", "write": "", "change_acl": ""}
 INSTANCE = {"address": "127.0.0.1", "port": 1, "zone": "a", "tags": ["b"], "check": {"kind": "tcp"}}
@@ -31,12 +32,12 @@ numbers = itertools.count(1)
 called, succeeded = set(), set()
 
 
-def ask(method, path, body=None, session=None, api="v1"):
+def ask(method, path, body=None, session=None, api="v1", url=URL):
     headers = {"Authorization": f"Bearer {TOKEN}", "Bramah-Timeout": str(LONGEST_MS)}
     if session:
         headers["Bramah-Session"] = session
     data = body and json.dumps(body).encode()
-    with urlopen(Request(f"{URL}/{api}/{path}", data, headers, method=method), timeout=120) as response:
+    with urlopen(Request(f"{url}/{api}/{path}", data, headers, method=method), timeout=120) as response:
         return json.load(response)
 
 
@@ -94,6 +95,9 @@ def use_node(case, name):
             ask("POST", "kv/put", {"key": key, "value": key}, api="v3")
             if operation_id(case) == "read_key" and is_valid(case, case.query, "key"):
                 case.query["key"] = name
+        case "read_consul_key" if is_valid(case, case.query, "key"):
+            ask("PUT", f"kv/{name}", "value", url=CONSUL_URL)
+            case.query["key"] = name
         case "list_services" | "look_up" | "deregister":
             ask("PUT", f"services/{name}/{name}", INSTANCE)
         case "show_route_table":

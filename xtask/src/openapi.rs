@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::suite::consul::Datacenter;
 use crate::suite::programs::{self, isolated};
 use crate::suite::setting::Setting;
-use crate::suite::stores::{Cluster, Store};
+use crate::suite::stores::Store;
 use crate::suite::tally::Tally;
 
 /// It takes about a minute.
@@ -25,14 +26,15 @@ fn check(setting: &Setting, tally: &mut Tally) -> Result<()> {
     setting.bramah("token key token.key")?;
     // No generated ACL can keep a superuser out.
     let token = setting.bramah("token create --superuser --key-file token.key")?;
-    let cell = Cluster::new(&setting.store, folder, 1, "--token-key-file token.key")?.started()?;
-    let url = format!("http://{}", cell.address(0));
+    let cell = Datacenter::with_options(&setting.store, folder, 1, "--token-key-file token.key")?;
+    let url = format!("http://{}", cell.cluster.address(0));
 
     let mut command = isolated(python, folder);
     command.args(["-B", "-m", "schemathesis.cli", "--config-file"]).arg(sources.join("schemathesis.toml"));
     command.arg("run").arg(format!("{url}/openapi.json")).env("SCHEMATHESIS_HOOKS", sources.join("hooks.py"));
     command.envs([
         ("CELL_URL", &*url),
+        ("CONSUL_ADDRESS", cell.http(0)),
         ("CELL_TOKEN", token.trim()),
         ("PYTHONHASHSEED", "0"),
         ("PYTHONUTF8", "1"),
