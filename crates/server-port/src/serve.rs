@@ -20,7 +20,7 @@ use crate::protocols::Protocols;
 use crate::services::Services;
 
 /// About how much memory an HTTP/1.1 connection takes while its request waits.
-const HTTP1_BYTES: usize = 24 << 10;
+const HTTP1_BYTES: usize = 32 << 10;
 
 /// A listening port, and what it leads to.
 #[allow(clippy::exhaustive_structs, reason = "the crate is unstable")]
