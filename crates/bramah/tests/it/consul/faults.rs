@@ -44,7 +44,10 @@ fn a_query_outlasts_an_election_but_not_the_majority() {
     cell.apis[other].put("agent/service/register", json!({ "Name": "web" })).ok();
     assert_eq!(waiting.join().unwrap().ok()[0]["Service"]["ID"], "web");
 
+    // The metrics are cached for a moment.
+    cell.wait_for_queries(own, 0);
     let waiting = api.watch("kv/lock?");
+    cell.wait_for_queries(own, 1);
     cell.cell.replicas[other].signal(Signal::KILL);
     waiting.join().unwrap().fails(500, "No cluster leader");
     let stale = api.get("catalog/services?stale");
