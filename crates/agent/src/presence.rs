@@ -6,7 +6,7 @@ use bramah_client::{Client, Code, Handle, SessionState};
 use bramah_consul::agent_calls::{FINDINGS, HOLDINGS, Holdings, presence_file};
 use bramah_consul::problem::{Kind, Result, invalid, unavailable};
 use bramah_consul::records::SERF_HEALTH;
-use bramah_consul::request::INDEX;
+use bramah_consul::request::{INDEX, WAIT};
 use bytes::Bytes;
 use http::Method;
 use tokio::time::sleep;
@@ -17,7 +17,6 @@ use crate::upstream::Repeat;
 /// How often the deadlines of the checks are examined.
 const TICK: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-const WAIT: Duration = Duration::from_secs(300);
 
 /// Logs a failure once, however often it is repeated.
 #[derive(Default)]
@@ -112,7 +111,7 @@ async fn follow_node(host: &Host) -> Result<()> {
     let mut index = String::new();
     loop {
         let response = host
-            .call(Method::GET, &format!("{HOLDINGS}?index={index}"), Bytes::new(), Repeat::Waiting(WAIT))
+            .call(Method::GET, &format!("{HOLDINGS}?index={index}"), Bytes::new(), Repeat::Waiting(WAIT.0))
             .await?;
         let holdings: Option<Holdings> = serde_json::from_slice(response.body()).map_err(invalid)?;
         let history = host.remembered.lock().as_ref().filter(|_| !index.is_empty()).map(|it| it.history);

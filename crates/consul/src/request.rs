@@ -19,7 +19,7 @@ pub const TOKEN: &str = "x-consul-token";
 pub const INDEX: &str = "x-consul-index";
 pub const KNOWN_LEADER: &str = "x-consul-knownleader";
 /// For how long a blocking query waits by default, and at most.
-const WAIT: (Duration, Duration) = (Duration::from_secs(300), Duration::from_secs(600));
+pub const WAIT: (Duration, Duration) = (Duration::from_secs(300), Duration::from_secs(600));
 
 const BODY_LIMIT: Duration = Duration::from_secs(30);
 

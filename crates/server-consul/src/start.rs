@@ -1,9 +1,8 @@
 //! Starts the front and its tasks, once the cell uses Consul's API.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use bramah_cell::internal::{Backoff, follow_consul, next_tick};
+use bramah_cell::internal::{Backoff, VERSION_LIMIT, follow_consul, next_tick};
 use bramah_consul::problem::{Kind, Result, unavailable};
 use bramah_dns::internal::ConsulZone;
 use bramah_machine::State;
@@ -19,9 +18,6 @@ use crate::options::ConsulOptions;
 use crate::service::Consul;
 use crate::writer::Caller;
 use crate::{dns_names, leader};
-
-/// How long a call waits for a replica that is starting.
-const START_LIMIT: Duration = Duration::from_secs(3);
 
 /// The front end for Consul's API.
 #[derive(Clone)]
@@ -51,7 +47,7 @@ impl ConsulFront {
             return Ok(Arc::clone(consul));
         }
         let cell = &self.front.cell;
-        match Box::pin(timeout(START_LIMIT, self.ready.wait())).await {
+        match Box::pin(timeout(VERSION_LIMIT, self.ready.wait())).await {
             Ok(consul) => Ok(Arc::clone(consul)),
             Err(_) if self.front.outage().is_some() => Err(unavailable("No cluster leader")),
             Err(_) if cell.read(State::version) < SINCE_VERSION => Err(unavailable(format_args!(
