@@ -309,8 +309,10 @@ def test_an_invalid_message_ends_the_session(client: Client, path: str) -> None:
 
 @pytest.mark.parametrize("granting_call", ["open_node", "acquire"])
 def test_a_reconnection_does_not_make_a_free_lock_seem_held(
-    granting_call: str, client: Client, path: str
+    granting_call: str, client: Client, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # With a distant cell, the calls and the reconnection may take long enough to count as an outage.
+    monkeypatch.setattr("bramah._core.wait._SHORTEST_OUTAGE", PATIENCE)
     session = client._inner._session
 
     def reconnect_first(call: Any) -> None:
