@@ -125,7 +125,7 @@ impl Prober {
             }
             Probe::Grpc { service, tls, .. } => {
                 let (health, status) =
-                    probe_grpc(self.connect(address, *tls, b"h2").await?, address, service).await?;
+                    probe_grpc(self.connect(address, *tls, b"h2").await?, *tls, address, service).await?;
                 Ok((health, format!("gRPC check {address}: {status}")))
             }
         }

@@ -56,17 +56,45 @@ pub async fn probe_http(
 /// Asks by gRPC's health protocol. Returns the health, and the name of the status.
 pub async fn probe_grpc(
     stream: Box<dyn Stream>,
+    is_tls: bool,
     host: &str,
     service: &str,
 ) -> Result<(Health, &'static str), ProbeError> {
     let mut stream = Some(TokioIo::new(stream));
     let once =
         tower::service_fn(move |_| std::future::ready(stream.take().ok_or("the connection has ended")));
-    let channel = Endpoint::from_shared(format!("http://{host}"))?.connect_with_connector(once).await?;
+    // The stream is already encrypted, but a server may refuse a request whose scheme does not say so.
+    let origin = format!("{}://{host}", if is_tls { "https" } else { "http" }).parse()?;
+    let channel =
+        Endpoint::from_shared(format!("http://{host}"))?.origin(origin).connect_with_connector(once).await?;
     let request = HealthCheckRequest { service: service.to_owned() };
     let status = HealthClient::new(channel).check(request).await?.get_ref().status();
     Ok((
         if status == ServingStatus::Serving { Health::Passing } else { Health::Critical },
         status.as_str_name(),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::server::conn::http2::Builder;
+    use hyper::service::service_fn;
+    use hyper_util::rt::TokioExecutor;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_scheme_of_a_grpc_check_is_that_of_its_connection() {
+        for (is_tls, expected) in [(false, "http://a:1/"), (true, "https://a:1/")] {
+            let (ours, theirs) = tokio::io::duplex(1 << 16);
+            let echo = service_fn(|request: Request<_>| async move {
+                Ok::<_, ProbeError>(
+                    tonic::Status::not_found(request.uri().to_string()).into_http::<Full<Bytes>>(),
+                )
+            });
+            tokio::spawn(Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(theirs), echo));
+            let refusal = probe_grpc(Box::new(ours), is_tls, "a:1", "").await.unwrap_err().to_string();
+            assert!(refusal.contains(expected), "{refusal}");
+        }
+    }
 }

@@ -38,7 +38,7 @@ pub async fn probe(instance: &Instance, check: &Check) -> Observed {
                 connect(b"").await.map(|_| Observed::new(Health::Passing, "it accepts connections"))
             }
             Probe::Http { path } => http(connect(b"http/1.1").await?, host, path).await,
-            Probe::Grpc { service } => grpc(connect(b"h2").await?, host, service).await,
+            Probe::Grpc { service } => grpc(connect(b"h2").await?, uses_tls(instance), host, service).await,
         }
     };
     match tokio::time::timeout(check.timeout(), asked).await {
@@ -50,9 +50,13 @@ pub async fn probe(instance: &Instance, check: &Check) -> Observed {
     }
 }
 
+fn uses_tls(instance: &Instance) -> bool {
+    instance.metadata.get(CHECK_TLS).is_some_and(|value| value == "true")
+}
+
 async fn connect(instance: &Instance, authority: &str, protocol: &[u8]) -> Result<Box<dyn Stream>, String> {
     let tcp = Tcp::stream(authority).await.map_err(|error| format!("no connection: {error}"))?;
-    if instance.metadata.get(CHECK_TLS).is_none_or(|value| value != "true") {
+    if !uses_tls(instance) {
         return Ok(Box::new(tcp));
     }
     let host = instance.metadata.get(CHECK_HOST).map(|host| host.split(':').next().unwrap_or(host));
@@ -79,7 +83,8 @@ async fn http(stream: Box<dyn Stream>, host: &str, path: &str) -> Result<Observe
     Ok(Observed::new(health, format!("GET {path}: {}", response.status())))
 }
 
-async fn grpc(stream: Box<dyn Stream>, host: &str, service: &str) -> Result<Observed, String> {
-    let (health, status) = probe_grpc(stream, host, service).await.map_err(|error| with_causes(&*error))?;
+async fn grpc(stream: Box<dyn Stream>, is_tls: bool, host: &str, service: &str) -> Result<Observed, String> {
+    let (health, status) =
+        probe_grpc(stream, is_tls, host, service).await.map_err(|error| with_causes(&*error))?;
     Ok(Observed::new(health, format!("grpc.health.v1: {status}")))
 }
