@@ -16,8 +16,10 @@ use crate::view::UNKNOWN;
 /// Maximum size of an answer over UDP without EDNS (RFC 1035 §4.2.1). With EDNS, a query cannot set a lower
 /// one.
 pub(crate) const MIN_UDP_BYTES: usize = 512;
-/// Maximum size of any answer over UDP: this size passes every network without fragmentation.
+/// Maximum size of an answer over UDP: this size passes every network without fragmentation.
 pub(crate) const MAX_UDP_BYTES: usize = 1232;
+/// The same in the zone `consul`. HAProxy asks Consul for this much, and drops the servers that a truncated answer lacks.
+pub const MAX_CONSUL_UDP_BYTES: usize = 8192;
 /// Maximum size of a message over TCP.
 pub(crate) const MAX_TCP_BYTES: usize = 65_535;
 /// The size of the OPT record in answers.
@@ -99,6 +101,10 @@ impl Responder {
         if let (Some(zone), Lookup::Outside, true) = (&table.zone.consul, &found, internet && !of_queries)
             && let Some(labels) = query.name.labels_before(crate::consul::ZONE)
         {
+            if let (Transport::Udp, Some(edns)) = (transport, query.edns) {
+                let most = MAX_CONSUL_UDP_BYTES.min(message.buffer.len());
+                message.limit = usize::from(edns.size).clamp(MIN_UDP_BYTES, most) - OPT;
+            }
             match zone.load().as_deref() {
                 Some(names) => self.fill_for_consul(&mut message, table, query, names, labels),
                 None => message.code = code::SERVER_FAILURE,

@@ -37,6 +37,7 @@ pub mod direct {
 /// What the other crates of Bramah need from this one. **It is unstable:** any release may change or remove any of it.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::answer::MAX_CONSUL_UDP_BYTES;
     pub use crate::consul::{ConsulNames, ConsulZone, Endpoint, Host};
     pub use crate::server::{consul_table, start_with_consul};
 }

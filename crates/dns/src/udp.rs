@@ -13,7 +13,7 @@ use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, recvmmsg, sendmm
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::answer::{MAX_UDP_BYTES, Reply, Responder, Transport};
+use crate::answer::{MAX_CONSUL_UDP_BYTES, Reply, Responder, Transport};
 use crate::counts::Counters;
 use crate::forward::Forwarder;
 use crate::table::Table;
@@ -54,7 +54,7 @@ impl Listener {
     pub(crate) fn run(mut self) {
         let mut responder = Responder::new();
         let mut inbox = Batch::<MAX_QUERY_BYTES>::new();
-        let mut outbox = Batch::<MAX_UDP_BYTES>::new();
+        let mut outbox = Batch::<MAX_CONSUL_UDP_BYTES>::new();
         let mut table = self.tables.borrow_and_update().clone();
         while !self.stop.load(Ordering::Relaxed) {
             match inbox.receive(&self.socket) {
@@ -82,7 +82,7 @@ impl Listener {
         table: &Table,
         responder: &mut Responder,
         inbox: &Batch<MAX_QUERY_BYTES>,
-        outbox: &mut Batch<MAX_UDP_BYTES>,
+        outbox: &mut Batch<MAX_CONSUL_UDP_BYTES>,
     ) {
         for (buffer, &(length, client)) in inbox.buffers.iter().zip(&inbox.datagrams) {
             let packet = &buffer[..length];
@@ -138,7 +138,7 @@ impl<const LENGTH: usize> Batch<LENGTH> {
     fn new() -> Batch<LENGTH> {
         Batch {
             headers: MultiHeaders::preallocate(BATCH, None),
-            buffers: Box::new([[0; LENGTH]; BATCH]),
+            buffers: vec![[0; LENGTH]; BATCH].try_into().expect("it has this length"),
             datagrams: Vec::with_capacity(BATCH),
         }
     }

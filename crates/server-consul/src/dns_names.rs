@@ -11,15 +11,20 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::catalog::{Catalog, Directory, Instance, unshared};
+use crate::service::host_of;
 
 /// A catalog that changes all the time costs a fifth of a core at most, unless that takes a longer pause than this.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
+/// Programs without an agent find the API under this name.
+const OWN_SERVICE: &str = "consul";
 
+/// `port` is that of Consul's API, if this replica has it.
 pub(crate) async fn follow(
     cell: Cell,
     mut catalogs: watch::Receiver<Arc<Catalog>>,
     datacenter: Arc<str>,
     zone: ConsulZone,
+    port: Option<u16>,
 ) {
     let mut known = Arc::<Catalog>::default();
     loop {
@@ -33,15 +38,25 @@ pub(crate) async fn follow(
                 Arc::default(),
             ),
         };
-        let zone = Arc::clone(&zone);
+        let (zone, own) = (Arc::clone(&zone), port.and_then(|port| own_endpoint(&cell, &datacenter, port)));
         let updating = cell.read_long(move |state| {
             update(&mut names, &before, &catalog, state.permissions_of_everybody());
+            if !catalog.services.contains_key(OWN_SERVICE) {
+                names.services.insert(OWN_SERVICE.into(), own.into_iter().collect());
+            }
             zone.store(Some(Arc::new(names)));
         });
         let Ok(()) = updating.await else { return };
         sleep((began.elapsed() * 4).min(MAX_PAUSE)).await;
         let Ok(()) = catalogs.changed().await else { return };
     }
+}
+
+/// A replica names only itself, because a follower does not know which others are alive.
+fn own_endpoint(cell: &Cell, datacenter: &str, port: u16) -> Option<Arc<Endpoint>> {
+    let (_, member, _) = cell.members().into_iter().find(|(replica, ..)| *replica == cell.replica())?;
+    let host = Host::parse(host_of(&member.client_address))?;
+    Some(Arc::new(Endpoint { target: host.name(datacenter)?, host, port, weight: 1, tags: Vec::new() }))
 }
 
 fn update(names: &mut ConsulNames, before: &Catalog, now: &Catalog, everybody: Permissions<'_>) {

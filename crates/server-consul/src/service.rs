@@ -181,8 +181,7 @@ impl Consul {
     /// The address of that node is the host of the first member.
     pub(crate) fn address(&self) -> String {
         let members = self.front.cell.members();
-        let host = members.first().and_then(|(_, member, _)| member.client_address.rsplit_once(':'));
-        host.unwrap_or_default().0.trim_matches(['[', ']']).to_owned()
+        members.first().map(|(_, member, _)| host_of(&member.client_address)).unwrap_or_default().to_owned()
     }
 
     /// Why a session with these terms cannot exist, in Consul's words.
@@ -201,4 +200,9 @@ impl Consul {
             }
         })
     }
+}
+
+/// The host in `HOST:PORT`, without the brackets of IPv6.
+pub(crate) fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').unwrap_or_default().0.trim_matches(['[', ']'])
 }

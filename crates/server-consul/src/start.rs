@@ -67,6 +67,7 @@ impl ConsulFront {
             next_tick(cell, LOOK_EVERY).await;
         }
         let feed = follow_consul(cell);
+        let port = options.listen.as_ref().and_then(|address| address.rsplit(':').next()?.parse().ok());
         let consul = Arc::new(Consul::new(Arc::clone(&self.front), options, Arc::clone(&zone), feed.sender));
         let spawn = |name, task: BoxFuture<'static, ()>| drop(tokio::spawn(cell.supervise(name, task)));
         spawn("Consul's keys", Arc::clone(&consul).follow_table(feed).boxed());
@@ -82,6 +83,7 @@ impl ConsulFront {
             consul.catalogs.subscribe(),
             Arc::clone(&consul.datacenter),
             zone,
+            port,
         );
         spawn("Consul's names in DNS", names.boxed());
         spawn("upkeep of Consul's API", leader::lead(Arc::clone(&consul)).boxed());

@@ -6,6 +6,7 @@ use bramah_consul::keeper::{Finding, Findings};
 use bramah_consul::problem::{Kind, Result, unsupported};
 use bramah_consul::records::{Checks, Health};
 use bramah_dns::direct::{Reply, Responder, Transport};
+use bramah_dns::internal::MAX_CONSUL_UDP_BYTES;
 
 use crate::answer::Answer;
 use crate::blocking::Scene;
@@ -127,9 +128,9 @@ pub(super) async fn findings(call: &Call) -> Result<Answer> {
 }
 
 pub(super) async fn dns(call: &Call) -> Result<Answer> {
-    let (transport, bytes) =
-        if call.target.has("tcp") { (Transport::Tcp, 65_535) } else { (Transport::Udp, 1_232) };
-    let mut answer = vec![0; bytes];
+    let transport = if call.target.has("tcp") { Transport::Tcp } else { Transport::Udp };
+    let mut answer =
+        vec![0; if transport == Transport::Tcp { u16::MAX.into() } else { MAX_CONSUL_UDP_BYTES }];
     match Responder::new().respond(&call.consul.dns, &call.body, transport, &mut answer) {
         Reply::Send(length) | Reply::Forward(length) => answer.truncate(length),
         Reply::Nothing => answer.clear(),
