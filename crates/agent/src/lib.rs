@@ -16,6 +16,7 @@ mod forward;
 mod dns;
 mod run;
 
+pub use bramah_consul::names::of_service as service_name;
 pub use config::Config;
 pub use host::{Local, Options};
 pub use run::Agent;

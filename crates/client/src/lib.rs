@@ -116,7 +116,9 @@ pub use api::other_sessions::{OpenHandle, SessionDetails};
 pub use api::request::Request;
 pub use api::sequencer::{InvalidSequencer, Sequencer, SequencerCheck, StaleSequencer};
 pub use api::session_events::SessionEvents;
-pub use api::status::{ElectionTimes, KeyspaceStatus, Member, ReplicaStatus, ScheduledBackups, Warning};
+pub use api::status::{
+    ConsulStatus, ElectionTimes, KeyspaceStatus, Member, ReplicaStatus, ScheduledBackups, Warning,
+};
 pub use api::traffic::{Latencies, Traffic};
 pub use api::txn::{Comparison, Guard, Txn, TxnOp, TxnOutcome, TxnResult};
 pub use api::undone_switches::UndoneSwitch;

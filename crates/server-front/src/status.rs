@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use bramah_cell::{Cell, LinkStatus, WallClock};
+use bramah_machine::State;
+use bramah_machine::internal::consul;
 use bramah_wire::v1;
 
 use crate::backups::BackupReports;
@@ -66,6 +68,7 @@ pub async fn status(cell: &Cell, sources: &StatusSources, requests: &RequestCoun
         traffic: Some(requests.traffic()),
         keyspace: Some(keyspace_status(&cell.view())),
         etcd_move: cell.read(crate::warnings::move_status::of),
+        consul: cell.read(consul_status),
         links: cell.links().into_iter().map(link).collect(),
         no_leader_reason: cell.why_no_leader().unwrap_or_default(),
         certificate_expires: sources
@@ -95,6 +98,15 @@ fn link(link: LinkStatus) -> v1::PeerLink {
         connects: link.connects,
         stall_percent: link.stall_percent,
     }
+}
+
+fn consul_status(state: &State) -> Option<v1::ConsulStatus> {
+    let table = consul::table(state)?;
+    Some(v1::ConsulStatus {
+        keys: table.keys.count() as u64,
+        sessions: table.sessions.count() as u64,
+        bytes: table.bytes(),
+    })
 }
 
 fn election_times(cell: &Cell) -> v1::ElectionTimes {

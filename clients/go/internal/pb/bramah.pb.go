@@ -6604,6 +6604,7 @@ type StatusReply struct {
 	LeaderPriority     *uint32                `protobuf:"varint,41,opt,name=leader_priority,json=leaderPriority,proto3,oneof" json:"leader_priority,omitempty"`
 	NotPreferredReason string                 `protobuf:"bytes,42,opt,name=not_preferred_reason,json=notPreferredReason,proto3" json:"not_preferred_reason,omitempty"`
 	EtcdMove           *EtcdMove              `protobuf:"bytes,43,opt,name=etcd_move,json=etcdMove,proto3" json:"etcd_move,omitempty"`
+	Consul             *ConsulStatus          `protobuf:"bytes,44,opt,name=consul,proto3" json:"consul,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -6939,6 +6940,73 @@ func (x *StatusReply) GetEtcdMove() *EtcdMove {
 	return nil
 }
 
+func (x *StatusReply) GetConsul() *ConsulStatus {
+	if x != nil {
+		return x.Consul
+	}
+	return nil
+}
+
+type ConsulStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keys          uint64                 `protobuf:"varint,1,opt,name=keys,proto3" json:"keys,omitempty"`
+	Sessions      uint64                 `protobuf:"varint,2,opt,name=sessions,proto3" json:"sessions,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConsulStatus) Reset() {
+	*x = ConsulStatus{}
+	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConsulStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConsulStatus) ProtoMessage() {}
+
+func (x *ConsulStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConsulStatus.ProtoReflect.Descriptor instead.
+func (*ConsulStatus) Descriptor() ([]byte, []int) {
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *ConsulStatus) GetKeys() uint64 {
+	if x != nil {
+		return x.Keys
+	}
+	return 0
+}
+
+func (x *ConsulStatus) GetSessions() uint64 {
+	if x != nil {
+		return x.Sessions
+	}
+	return 0
+}
+
+func (x *ConsulStatus) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 type PeerLink struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Replica            uint64                 `protobuf:"varint,1,opt,name=replica,proto3" json:"replica,omitempty"`
@@ -6957,7 +7025,7 @@ type PeerLink struct {
 
 func (x *PeerLink) Reset() {
 	*x = PeerLink{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6969,7 +7037,7 @@ func (x *PeerLink) String() string {
 func (*PeerLink) ProtoMessage() {}
 
 func (x *PeerLink) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6982,7 +7050,7 @@ func (x *PeerLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerLink.ProtoReflect.Descriptor instead.
 func (*PeerLink) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{78}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *PeerLink) GetReplica() uint64 {
@@ -7074,7 +7142,7 @@ type KeyspaceStatus struct {
 
 func (x *KeyspaceStatus) Reset() {
 	*x = KeyspaceStatus{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7086,7 +7154,7 @@ func (x *KeyspaceStatus) String() string {
 func (*KeyspaceStatus) ProtoMessage() {}
 
 func (x *KeyspaceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7099,7 +7167,7 @@ func (x *KeyspaceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyspaceStatus.ProtoReflect.Descriptor instead.
 func (*KeyspaceStatus) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{79}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *KeyspaceStatus) GetRevision() uint64 {
@@ -7194,7 +7262,7 @@ type EtcdMove struct {
 
 func (x *EtcdMove) Reset() {
 	*x = EtcdMove{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7206,7 +7274,7 @@ func (x *EtcdMove) String() string {
 func (*EtcdMove) ProtoMessage() {}
 
 func (x *EtcdMove) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7219,7 +7287,7 @@ func (x *EtcdMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdMove.ProtoReflect.Descriptor instead.
 func (*EtcdMove) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{80}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *EtcdMove) GetState() string {
@@ -7281,7 +7349,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7293,7 +7361,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7306,7 +7374,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{81}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Warning) GetAbout() string {
@@ -7337,7 +7405,7 @@ type ScheduledBackups struct {
 
 func (x *ScheduledBackups) Reset() {
 	*x = ScheduledBackups{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7349,7 +7417,7 @@ func (x *ScheduledBackups) String() string {
 func (*ScheduledBackups) ProtoMessage() {}
 
 func (x *ScheduledBackups) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7362,7 +7430,7 @@ func (x *ScheduledBackups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduledBackups.ProtoReflect.Descriptor instead.
 func (*ScheduledBackups) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{82}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ScheduledBackups) GetNewest() string {
@@ -7418,7 +7486,7 @@ type ElectionTimes struct {
 
 func (x *ElectionTimes) Reset() {
 	*x = ElectionTimes{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7430,7 +7498,7 @@ func (x *ElectionTimes) String() string {
 func (*ElectionTimes) ProtoMessage() {}
 
 func (x *ElectionTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7443,7 +7511,7 @@ func (x *ElectionTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectionTimes.ProtoReflect.Descriptor instead.
 func (*ElectionTimes) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{83}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ElectionTimes) GetHeartbeatUs() uint64 {
@@ -7478,7 +7546,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7490,7 +7558,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7503,7 +7571,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{84}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Traffic) GetWrites() []uint64 {
@@ -7548,7 +7616,7 @@ type ChangeMembersRequest struct {
 
 func (x *ChangeMembersRequest) Reset() {
 	*x = ChangeMembersRequest{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7560,7 +7628,7 @@ func (x *ChangeMembersRequest) String() string {
 func (*ChangeMembersRequest) ProtoMessage() {}
 
 func (x *ChangeMembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7573,7 +7641,7 @@ func (x *ChangeMembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembersRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembersRequest) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{85}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ChangeMembersRequest) GetDeadlineMs() uint32 {
@@ -7724,7 +7792,7 @@ type MemberAddresses struct {
 
 func (x *MemberAddresses) Reset() {
 	*x = MemberAddresses{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7736,7 +7804,7 @@ func (x *MemberAddresses) String() string {
 func (*MemberAddresses) ProtoMessage() {}
 
 func (x *MemberAddresses) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7749,7 +7817,7 @@ func (x *MemberAddresses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberAddresses.ProtoReflect.Descriptor instead.
 func (*MemberAddresses) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{86}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *MemberAddresses) GetReplica() uint64 {
@@ -7782,7 +7850,7 @@ type ReplicaNumbers struct {
 
 func (x *ReplicaNumbers) Reset() {
 	*x = ReplicaNumbers{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7794,7 +7862,7 @@ func (x *ReplicaNumbers) String() string {
 func (*ReplicaNumbers) ProtoMessage() {}
 
 func (x *ReplicaNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7807,7 +7875,7 @@ func (x *ReplicaNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNumbers.ProtoReflect.Descriptor instead.
 func (*ReplicaNumbers) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{87}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ReplicaNumbers) GetReplicas() []uint64 {
@@ -7827,7 +7895,7 @@ type ReplaceMember struct {
 
 func (x *ReplaceMember) Reset() {
 	*x = ReplaceMember{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[88]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7839,7 +7907,7 @@ func (x *ReplaceMember) String() string {
 func (*ReplaceMember) ProtoMessage() {}
 
 func (x *ReplaceMember) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[88]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7852,7 +7920,7 @@ func (x *ReplaceMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceMember.ProtoReflect.Descriptor instead.
 func (*ReplaceMember) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{88}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ReplaceMember) GetOld() uint64 {
@@ -7879,7 +7947,7 @@ type ChangeMembersReply struct {
 
 func (x *ChangeMembersReply) Reset() {
 	*x = ChangeMembersReply{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[89]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7891,7 +7959,7 @@ func (x *ChangeMembersReply) String() string {
 func (*ChangeMembersReply) ProtoMessage() {}
 
 func (x *ChangeMembersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[89]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7904,7 +7972,7 @@ func (x *ChangeMembersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembersReply.ProtoReflect.Descriptor instead.
 func (*ChangeMembersReply) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{89}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ChangeMembersReply) GetFailure() *Failure {
@@ -8489,7 +8557,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x0e_current_valueB\a\n" +
 	"\x05_part\"'\n" +
 	"\rStatusRequest\x12\x16\n" +
-	"\x06digest\x18\x01 \x01(\bR\x06digest\"\xea\f\n" +
+	"\x06digest\x18\x01 \x01(\bR\x06digest\"\x9b\r\n" +
 	"\vStatusReply\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\tR\x04cell\x12\x17\n" +
 	"\acell_id\x18\x02 \x01(\x06R\x06cellId\x12\x18\n" +
@@ -8534,12 +8602,17 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\tetcd_port\x18( \x01(\rR\betcdPort\x12,\n" +
 	"\x0fleader_priority\x18) \x01(\rH\x03R\x0eleaderPriority\x88\x01\x01\x120\n" +
 	"\x14not_preferred_reason\x18* \x01(\tR\x12notPreferredReason\x120\n" +
-	"\tetcd_move\x18+ \x01(\v2\x13.bramah.v1.EtcdMoveR\betcdMoveB\t\n" +
+	"\tetcd_move\x18+ \x01(\v2\x13.bramah.v1.EtcdMoveR\betcdMove\x12/\n" +
+	"\x06consul\x18, \x01(\v2\x17.bramah.v1.ConsulStatusR\x06consulB\t\n" +
 	"\a_digestB\n" +
 	"\n" +
 	"\b_sync_usB\v\n" +
 	"\t_clock_msB\x12\n" +
-	"\x10_leader_priority\"\xd9\x02\n" +
+	"\x10_leader_priority\"T\n" +
+	"\fConsulStatus\x12\x12\n" +
+	"\x04keys\x18\x01 \x01(\x04R\x04keys\x12\x1a\n" +
+	"\bsessions\x18\x02 \x01(\x04R\bsessions\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"\xd9\x02\n" +
 	"\bPeerLink\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x0e\n" +
@@ -8647,7 +8720,7 @@ func file_bramah_v1_bramah_proto_rawDescGZIP() []byte {
 }
 
 var file_bramah_v1_bramah_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_bramah_v1_bramah_proto_msgTypes = make([]protoimpl.MessageInfo, 90)
+var file_bramah_v1_bramah_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
 var file_bramah_v1_bramah_proto_goTypes = []any{
 	(Kind)(0),                       // 0: bramah.v1.Kind
 	(Event_Kind)(0),                 // 1: bramah.v1.Event.Kind
@@ -8734,18 +8807,19 @@ var file_bramah_v1_bramah_proto_goTypes = []any{
 	(*Failure)(nil),                 // 82: bramah.v1.Failure
 	(*StatusRequest)(nil),           // 83: bramah.v1.StatusRequest
 	(*StatusReply)(nil),             // 84: bramah.v1.StatusReply
-	(*PeerLink)(nil),                // 85: bramah.v1.PeerLink
-	(*KeyspaceStatus)(nil),          // 86: bramah.v1.KeyspaceStatus
-	(*EtcdMove)(nil),                // 87: bramah.v1.EtcdMove
-	(*Warning)(nil),                 // 88: bramah.v1.Warning
-	(*ScheduledBackups)(nil),        // 89: bramah.v1.ScheduledBackups
-	(*ElectionTimes)(nil),           // 90: bramah.v1.ElectionTimes
-	(*Traffic)(nil),                 // 91: bramah.v1.Traffic
-	(*ChangeMembersRequest)(nil),    // 92: bramah.v1.ChangeMembersRequest
-	(*MemberAddresses)(nil),         // 93: bramah.v1.MemberAddresses
-	(*ReplicaNumbers)(nil),          // 94: bramah.v1.ReplicaNumbers
-	(*ReplaceMember)(nil),           // 95: bramah.v1.ReplaceMember
-	(*ChangeMembersReply)(nil),      // 96: bramah.v1.ChangeMembersReply
+	(*ConsulStatus)(nil),            // 85: bramah.v1.ConsulStatus
+	(*PeerLink)(nil),                // 86: bramah.v1.PeerLink
+	(*KeyspaceStatus)(nil),          // 87: bramah.v1.KeyspaceStatus
+	(*EtcdMove)(nil),                // 88: bramah.v1.EtcdMove
+	(*Warning)(nil),                 // 89: bramah.v1.Warning
+	(*ScheduledBackups)(nil),        // 90: bramah.v1.ScheduledBackups
+	(*ElectionTimes)(nil),           // 91: bramah.v1.ElectionTimes
+	(*Traffic)(nil),                 // 92: bramah.v1.Traffic
+	(*ChangeMembersRequest)(nil),    // 93: bramah.v1.ChangeMembersRequest
+	(*MemberAddresses)(nil),         // 94: bramah.v1.MemberAddresses
+	(*ReplicaNumbers)(nil),          // 95: bramah.v1.ReplicaNumbers
+	(*ReplaceMember)(nil),           // 96: bramah.v1.ReplaceMember
+	(*ChangeMembersReply)(nil),      // 97: bramah.v1.ChangeMembersReply
 }
 var file_bramah_v1_bramah_proto_depIdxs = []int32{
 	15,  // 0: bramah.v1.SessionRequest.open:type_name -> bramah.v1.OpenSession
@@ -8865,36 +8939,37 @@ var file_bramah_v1_bramah_proto_depIdxs = []int32{
 	6,   // 114: bramah.v1.Failure.reason:type_name -> bramah.v1.Failure.Reason
 	19,  // 115: bramah.v1.StatusReply.leader:type_name -> bramah.v1.Leader
 	20,  // 116: bramah.v1.StatusReply.members:type_name -> bramah.v1.Member
-	88,  // 117: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
-	89,  // 118: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
-	90,  // 119: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
-	91,  // 120: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
-	86,  // 121: bramah.v1.StatusReply.keyspace:type_name -> bramah.v1.KeyspaceStatus
-	85,  // 122: bramah.v1.StatusReply.links:type_name -> bramah.v1.PeerLink
-	87,  // 123: bramah.v1.StatusReply.etcd_move:type_name -> bramah.v1.EtcdMove
-	93,  // 124: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
-	94,  // 125: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
-	94,  // 126: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
-	94,  // 127: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
-	95,  // 128: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
-	93,  // 129: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
-	94,  // 130: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
-	93,  // 131: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
-	82,  // 132: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
-	20,  // 133: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
-	7,   // 134: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
-	22,  // 135: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
-	83,  // 136: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
-	92,  // 137: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
-	17,  // 138: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
-	23,  // 139: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
-	84,  // 140: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
-	96,  // 141: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
-	138, // [138:142] is the sub-list for method output_type
-	134, // [134:138] is the sub-list for method input_type
-	134, // [134:134] is the sub-list for extension type_name
-	134, // [134:134] is the sub-list for extension extendee
-	0,   // [0:134] is the sub-list for field type_name
+	89,  // 117: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
+	90,  // 118: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
+	91,  // 119: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
+	92,  // 120: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
+	87,  // 121: bramah.v1.StatusReply.keyspace:type_name -> bramah.v1.KeyspaceStatus
+	86,  // 122: bramah.v1.StatusReply.links:type_name -> bramah.v1.PeerLink
+	88,  // 123: bramah.v1.StatusReply.etcd_move:type_name -> bramah.v1.EtcdMove
+	85,  // 124: bramah.v1.StatusReply.consul:type_name -> bramah.v1.ConsulStatus
+	94,  // 125: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
+	95,  // 126: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
+	95,  // 127: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
+	95,  // 128: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
+	96,  // 129: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
+	94,  // 130: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
+	95,  // 131: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
+	94,  // 132: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
+	82,  // 133: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
+	20,  // 134: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
+	7,   // 135: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
+	22,  // 136: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
+	83,  // 137: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
+	93,  // 138: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
+	17,  // 139: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
+	23,  // 140: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
+	84,  // 141: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
+	97,  // 142: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
+	139, // [139:143] is the sub-list for method output_type
+	135, // [135:139] is the sub-list for method input_type
+	135, // [135:135] is the sub-list for extension type_name
+	135, // [135:135] is the sub-list for extension extendee
+	0,   // [0:135] is the sub-list for field type_name
 }
 
 func init() { file_bramah_v1_bramah_proto_init() }
@@ -8993,9 +9068,9 @@ func file_bramah_v1_bramah_proto_init() {
 	file_bramah_v1_bramah_proto_msgTypes[67].OneofWrappers = []any{}
 	file_bramah_v1_bramah_proto_msgTypes[75].OneofWrappers = []any{}
 	file_bramah_v1_bramah_proto_msgTypes[77].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[78].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[82].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[85].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[79].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[83].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[86].OneofWrappers = []any{
 		(*ChangeMembersRequest_Add)(nil),
 		(*ChangeMembersRequest_Promote)(nil),
 		(*ChangeMembersRequest_Demote)(nil),
@@ -9010,7 +9085,7 @@ func file_bramah_v1_bramah_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_bramah_v1_bramah_proto_rawDesc), len(file_bramah_v1_bramah_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   90,
+			NumMessages:   91,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

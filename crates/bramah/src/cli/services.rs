@@ -32,7 +32,7 @@ pub enum ServiceCommand {
     #[command(visible_aliases = ["remove", "rm"])]
     Deregister {
         /// The service
-        #[arg(value_parser = parse_name)]
+        #[arg(value_parser = parse_registered_name)]
         service: String,
         /// The instance name
         #[arg(value_parser = parse_id)]
@@ -48,7 +48,7 @@ pub enum ServiceCommand {
     /// Show the instances of a service
     Lookup {
         /// The service
-        #[arg(value_parser = parse_name)]
+        #[arg(value_parser = parse_registered_name)]
         service: String,
         /// Only instances that receive traffic: all except critical ones
         #[arg(long)]
@@ -60,7 +60,7 @@ pub enum ServiceCommand {
     /// Print the instances of a service, and then each change
     Watch {
         /// The service
-        #[arg(value_parser = parse_name)]
+        #[arg(value_parser = parse_registered_name)]
         service: String,
         /// Skip the list and print the changes from this revision on, if the cell still retains them
         #[arg(long)]
@@ -85,7 +85,7 @@ pub enum ServiceCommand {
 #[derive(Debug, Args)]
 pub struct InstanceName {
     /// The service
-    #[arg(value_parser = parse_name)]
+    #[arg(value_parser = parse_registered_name)]
     pub service: String,
     /// The instance name
     #[arg(value_parser = parse_id)]
@@ -208,6 +208,16 @@ impl InstanceArgs {
 fn parse_name(text: &str) -> Result<String, String> {
     let problem = || "use 1 to 63 characters of a to z, 0 to 9 and '-', with no '-' at either end".to_owned();
     is_name(text).then(|| text.to_owned()).ok_or_else(problem)
+}
+
+/// Consul's API takes any name, so people may know a service by one that the registry does not have.
+fn parse_registered_name(text: &str) -> Result<String, String> {
+    parse_name(text).map_err(|rule| {
+        format!(
+            "{rule}; if it was registered through Consul's API, its name here is {}",
+            bramah_agent::service_name(text)
+        )
+    })
 }
 
 fn parse_id(text: &str) -> Result<String, String> {

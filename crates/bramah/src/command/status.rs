@@ -5,7 +5,7 @@ pub(super) mod survey;
 use std::time::Duration;
 
 use bramah_client::diagnosis::{Problem, SLOW_SYNC_US, Severity, is_urgent};
-use bramah_client::{Error, KeyspaceStatus, ReplicaStatus, Warning};
+use bramah_client::{ConsulStatus, Error, KeyspaceStatus, ReplicaStatus, Warning};
 use serde_json::{Value, json};
 
 use self::survey::{Replica, Survey, link_json, problem_json};
@@ -125,8 +125,9 @@ impl View<'_> {
         let backups = backups(replicas);
         let mounts: String = self.mounts.iter().flatten().map(super::cells::status_line).collect();
         let keyspace = best.keyspace.as_ref().and_then(keyspace).unwrap_or_default();
+        let consul = best.consul.map(consul).unwrap_or_default();
         format!(
-            "cell {}: {leader}; {counted}; version {}\n{keyspace}{mounts}{problems}{upgrade}{backups}{}{}",
+            "cell {}: {leader}; {counted}; version {}\n{keyspace}{consul}{mounts}{problems}{upgrade}{backups}{}{}",
             best.cell,
             best.cell_version,
             table.trim_fmt(),
@@ -190,6 +191,7 @@ impl View<'_> {
             "nodes": best.nodes,
             "sessions": best.sessions,
             "keyspace": best.keyspace,
+            "consul": best.consul,
             "problems": self.survey.problems.iter().map(problem_json).collect::<Value>(),
             "replicas": replicas,
         })
@@ -210,6 +212,11 @@ fn keyspace(keyspace: &KeyspaceStatus) -> Option<String> {
             if keyspace.importing { "; an import is under way" } else { "" },
         )
     })
+}
+
+fn consul(consul: ConsulStatus) -> String {
+    let (keys, sessions) = (with_noun(consul.keys, "key"), with_noun(consul.sessions, "session"));
+    format!("Consul's API: {keys}, {sessions}; {}\n", bytes(consul.bytes))
 }
 
 /// Lines about the newest scheduled backup and the archive, as far as any replica knows them.

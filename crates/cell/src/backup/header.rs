@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 
 use bramah_machine::State;
+use bramah_machine::internal::consul;
 use chrono::{DateTime, Utc};
 
 use super::error::BackupError;
@@ -43,6 +44,8 @@ pub struct BackupHeader {
     pub keys: u64,
     /// The keyspace revision; 0 if the release that made the backup did not record it.
     pub keyspace_revision: i64,
+    /// How many keys Consul's API has.
+    pub consul_keys: u64,
 }
 
 impl BackupHeader {
@@ -56,6 +59,7 @@ impl BackupHeader {
             began_empty: state.history().began_empty,
             keys: state.keyspace().store().key_count(),
             keyspace_revision: state.keyspace().store().revision(),
+            consul_keys: consul::table(state).map_or(0, |table| table.keys.count() as u64),
             ..self
         }
     }
@@ -79,6 +83,7 @@ impl BackupHeader {
                 ("began empty", &self.began_empty),
                 ("keys", &self.keys),
                 ("keyspace revision", &self.keyspace_revision),
+                ("consul keys", &self.consul_keys),
             ],
         )
     }
@@ -113,6 +118,7 @@ impl BackupHeader {
             began_empty: head.get("began empty").unwrap_or(false),
             keys: head.get("keys").unwrap_or(0),
             keyspace_revision: head.get("keyspace revision").unwrap_or(0),
+            consul_keys: head.get("consul keys").unwrap_or(0),
         })
     }
 }

@@ -101,6 +101,20 @@ pub struct ReplicaStatus {
     pub keyspace: Option<KeyspaceStatus>,
     /// The random identity that the cell got when it was founded or restored; 0 before cell version 5.
     pub history: u64,
+    /// The keys and sessions of Consul's API; `None` unless the cell has served it.
+    pub consul: Option<ConsulStatus>,
+}
+
+/// The keys and sessions of Consul's API on one replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct ConsulStatus {
+    /// The number of keys.
+    pub keys: u64,
+    /// The number of sessions.
+    pub sessions: u64,
+    /// Their size, with the definitions of checks.
+    pub bytes: u64,
 }
 
 /// The status of the etcd keyspace on one replica.
@@ -231,6 +245,11 @@ impl From<v1::StatusReply> for ReplicaStatus {
             traffic: reply.traffic.map(Traffic::from),
             keyspace: reply.keyspace.map(KeyspaceStatus::from),
             history: reply.history,
+            consul: reply.consul.map(|it| ConsulStatus {
+                keys: it.keys,
+                sessions: it.sessions,
+                bytes: it.bytes,
+            }),
         }
     }
 }

@@ -1644,6 +1644,20 @@ pub struct StatusReply {
     /// Absent unless the keyspace is being moved from etcd.
     #[prost(message, optional, tag = "43")]
     pub etcd_move: ::core::option::Option<EtcdMove>,
+    /// Absent unless the cell has served Consul's API.
+    #[prost(message, optional, tag = "44")]
+    pub consul: ::core::option::Option<ConsulStatus>,
+}
+/// The keys and sessions of Consul's API, as one replica has them.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConsulStatus {
+    #[prost(uint64, tag = "1")]
+    pub keys: u64,
+    #[prost(uint64, tag = "2")]
+    pub sessions: u64,
+    /// Their size, with the definitions of checks.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
 }
 /// The connections from one replica to the peer port of another. The opposite direction is a link of its own.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 pub(super) use self::at_start::restore_at_start;
 use crate::cli::{Shared, SnapshotCommand};
-use crate::numbers::with_separators;
+use crate::numbers::{with_noun, with_separators};
 use crate::output::Failure;
 
 /// Runs the command.
@@ -34,8 +34,12 @@ pub async fn run(shared: &Shared, command: SnapshotCommand) -> Result<(), Failur
 fn describe(header: &BackupHeader) -> String {
     let history =
         if header.history == 0 { String::new() } else { format!("history    {:016x}\n", header.history) };
+    let consul = match header.consul_keys {
+        0 => String::new(),
+        keys => format!("Consul     {}\n", with_noun(keys, "key")),
+    };
     format!(
-        "cell       {} ({:016x})\n{history}revision   {}\nnodes      {}\netcd keys  {}, at revision {}\nmade       {} by \
+        "cell       {} ({:016x})\n{history}revision   {}\nnodes      {}\netcd keys  {}, at revision {}\n{consul}made       {} by \
          replica {}, version {}\nlog entry  {} of term {}; cell version {}",
         header.cell,
         header.cell_id,
@@ -60,6 +64,7 @@ fn as_json(header: &BackupHeader) -> Value {
         "nodes": header.nodes,
         "keys": header.keys,
         "keyspace_revision": header.keyspace_revision,
+        "consul_keys": header.consul_keys,
         "history": (header.history != 0).then(|| format!("{:016x}", header.history)),
         "time_ms": header.time_ms,
         "replica": header.replica,

@@ -12,7 +12,7 @@ use super::as_json;
 use super::source::{Source, is_stream};
 use crate::cli::{Shared, StoreArgs};
 use crate::command::connect::builder;
-use crate::numbers::with_separators;
+use crate::numbers::{with_noun, with_separators};
 use crate::output::{Failure, Printer};
 
 pub(super) async fn run(shared: &Shared, file: &Path, store: &StoreArgs) -> Result<(), Failure> {
@@ -35,8 +35,12 @@ pub(super) async fn run(shared: &Shared, file: &Path, store: &StoreArgs) -> Resu
         }
         None => save(shared, file).await?,
     };
+    let consul = match header.consul_keys {
+        0 => String::new(),
+        keys => format!(", {}", with_noun(keys, "Consul key")),
+    };
     let text = format!(
-        "{} has revision {} of the cell {} and {} etcd keys, made {}; {} bytes",
+        "{} has revision {} of the cell {}{consul} and {} etcd keys, made {}; {} bytes",
         file.display(),
         with_separators(header.revision),
         header.cell,
