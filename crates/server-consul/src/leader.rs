@@ -134,18 +134,12 @@ impl Leader<'_> {
 
     /// The node as it should be, if it should exist.
     fn implied(&self, host: &Host) -> Option<Node> {
-        let (node, file) = host.node.as_deref()?;
-        if self.consul.is_cell(&node.name) {
-            return Some(Draft::new(&node.name, host).settle(&self.consul.address()).clone());
+        match host.node()? {
+            node if self.consul.is_cell(&node.name) => {
+                Some(Draft::new(&node.name, host).settle(&self.consul.address()).clone())
+            }
+            _ => implied_by_agent(host, Instant::now()),
         }
-        let mut node = node.clone();
-        // Only its agent brings a node back, because it knows whether the stored statuses still hold.
-        if !node.has_agent || host.agent_runs {
-            return Some(node);
-        }
-        node.checks.insert(SERF_HEALTH.to_owned(), Check::of_agent(false));
-        // The end of the agent's file has loaded the node again.
-        (file.loaded.elapsed() < DEAD_NODE_LIMIT).then_some(node)
     }
 
     fn repair(&self, draft: &mut Draft<'_>) {
@@ -203,6 +197,19 @@ impl Leader<'_> {
     }
 }
 
+/// A node fails with its agent, and is removed some time later.
+fn implied_by_agent(host: &Host, now: Instant) -> Option<Node> {
+    let (node, file) = host.node.as_deref()?;
+    let mut node = node.clone();
+    // Only its agent brings a node back, because it knows whether the stored statuses still hold.
+    if !node.has_agent || host.agent_runs {
+        return Some(node);
+    }
+    node.checks.insert(SERF_HEALTH.to_owned(), Check::of_agent(false));
+    // The end of the agent's file has loaded the node again.
+    (now - file.loaded < DEAD_NODE_LIMIT).then_some(node)
+}
+
 /// The instances whose files do not show the address or the health of their node.
 fn outdated<'a>(host: &'a Host, node: &Node) -> impl Iterator<Item = &'a Instance> {
     host.registered().filter(move |instance| instance.derived != Derived::of(node, &instance.service))
@@ -211,4 +218,25 @@ fn outdated<'a>(host: &'a Host, node: &Node) -> impl Iterator<Item = &'a Instanc
 /// Goes through all items, even if some fail.
 async fn each<T, F: Future<Output = Result<()>>>(items: Vec<T>, work: impl FnMut(T) -> F) -> Result<()> {
     stream::iter(items).map(work).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::File;
+    use crate::files::node_path;
+
+    #[test]
+    fn only_the_node_of_a_dead_agent_is_removed_and_only_after_72_hours() {
+        let loaded = Instant::now();
+        let stays = |has_agent, agent_runs, hours: u64| {
+            let (path, acl, encoded) = (node_path("a"), Arc::default(), Default::default());
+            let file = File { path, acl, created: 1, modified: 1, encoded, is_registered: true, loaded };
+            let node = Some(Arc::new((Node { has_agent, ..Node::default() }, file)));
+            let host = Host { node, agent_runs, ..Host::default() };
+            implied_by_agent(&host, loaded + Duration::from_secs(hours * 3_600)).is_some()
+        };
+        assert!(stays(true, false, 71) && !stays(true, false, 72));
+        assert!(stays(true, true, 72) && stays(false, false, 72));
+    }
 }

@@ -1,21 +1,9 @@
 //! `bramah agent`.
 
-use std::net::UdpSocket;
-
 use rustix::process::Signal;
 use serde_json::json;
 
 use super::{Api, ConsulCell};
-use crate::support::{PATIENCE, Replica, bramah, look_until};
-
-fn start(cell: &ConsulCell, api: &Api, flags: &[&str]) -> Replica {
-    let addresses = cell.cell.layout.addresses();
-    let mut agent =
-        bramah(&["agent", "--addresses", &addresses, "--node", "host", "--advertise", "127.0.0.9"]);
-    let agent = Replica::spawn(agent.args(["--listen", &api.address]).args(flags));
-    api.wait_until_ready();
-    agent
-}
 
 #[test]
 fn a_restart_changes_nothing_and_only_leaving_removes_the_node() {
@@ -28,7 +16,7 @@ fn a_restart_changes_nothing_and_only_leaving_removes_the_node() {
     let files = folder.path().to_str().unwrap();
     let flags =
         ["--dns-listen", &dns, "--lease", "60s", "--enable-local-script-checks", "--config-dir", files];
-    let agent = start(&cell, &api, &flags);
+    let agent = cell.agent(&api, &flags);
     agent.wait_for_log("ignored ui");
     api.put("agent/service/register", json!({ "Name": "api", "Check": { "TTL": "1h" } })).ok();
     for (verb, status) in [("pass", "passing"), ("fail", "critical"), ("pass", "passing")] {
@@ -36,18 +24,11 @@ fn a_restart_changes_nothing_and_only_leaving_removes_the_node() {
         assert_eq!(replica.get("health/checks/api").ok()[0]["Status"], status);
     }
     replica.until("health/checks/web", "/0/Output", "fine\n");
-    let resolve = || {
-        let (socket, mut answer) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 512]);
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        socket.send_to(b"id\0\0\0\x01\0\0\0\0\0\0\x03web\x07service\x06consul\0\0\x01\0\x01", &dns).unwrap();
-        socket.recv(&mut answer).is_ok_and(|length| answer[..length].ends_with(&[127, 0, 0, 9]))
-    };
-    assert!(look_until(resolve, |is_found| *is_found));
 
     let before = replica.get("health/state/any").index();
     agent.signal(Signal::TERM);
     assert!(agent.wait().0.success());
-    let agent = start(&cell, &api, &flags);
+    let agent = cell.agent(&api, &flags);
     assert_eq!(replica.get("health/state/any").index(), before);
 
     replica.put("catalog/deregister", json!({ "Node": "host" })).ok();
@@ -65,7 +46,7 @@ fn a_restart_changes_nothing_and_only_leaving_removes_the_node() {
 fn the_services_of_a_silent_agent_stay_as_critical_and_its_sessions_end() {
     let (cell, api) = (ConsulCell::start(1, &[]), Api::free());
     let (replica, agent) =
-        (&cell.apis[0], start(&cell, &api, &["--dns-listen", &Api::free().address, "--lease", "4s"]));
+        (&cell.apis[0], cell.agent(&api, &["--dns-listen", &Api::free().address, "--lease", "4s"]));
     api.put("agent/service/register", json!({ "Name": "web" })).ok();
     api.session("");
     agent.signal(Signal::STOP);
@@ -82,7 +63,7 @@ fn the_services_of_a_silent_agent_stay_as_critical_and_its_sessions_end() {
 #[test]
 fn a_query_goes_on_while_each_replica_is_killed() {
     let (mut cell, api) = (ConsulCell::start(3, &[]), Api::free());
-    let _agent = start(&cell, &api, &["--dns-listen", &Api::free().address, "--lease", "60s"]);
+    let _agent = cell.agent(&api, &["--dns-listen", &Api::free().address, "--lease", "60s"]);
     let waiting = api.watch("kv/a?raw");
     for place in 0..3 {
         cell.cell.replicas.remove(place).kill();
@@ -98,7 +79,7 @@ fn a_query_goes_on_while_each_replica_is_killed() {
 fn after_a_reboot_a_service_is_critical_until_its_check_passes() {
     let (cell, api, dns) = (ConsulCell::start(1, &[]), Api::free(), Api::free().address);
     let (replica, flags) = (&cell.apis[0], ["--dns-listen", &dns, "--lease", "2s"]);
-    let agent = start(&cell, &api, &flags);
+    let agent = cell.agent(&api, &flags);
     api.put(
         "agent/service/register",
         json!({ "Name": "web", "Check": { "TTL": "1h", "Status": "passing" } }),
@@ -106,7 +87,7 @@ fn after_a_reboot_a_service_is_critical_until_its_check_passes() {
     .ok();
     agent.kill();
     replica.until("health/node/host", "/0/Status", "critical");
-    let agent = start(&cell, &api, &flags);
+    let agent = cell.agent(&api, &flags);
     replica.until("health/node/host", "/0/Status", "passing");
     assert_eq!(replica.get("health/service/web?passing").ok(), json!([]));
 

@@ -3,8 +3,11 @@
 mod access;
 mod agent;
 mod catalog;
+mod checks;
+mod dns;
 mod faults;
 mod keys;
+mod other_features;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -13,7 +16,7 @@ use std::thread::JoinHandle;
 
 use serde_json::Value;
 
-use crate::support::{PATIENCE, ProcessCell, Replica, look_until, ports};
+use crate::support::{PATIENCE, ProcessCell, Replica, bramah, look_until, ports};
 
 struct ConsulCell {
     cell: ProcessCell,
@@ -39,6 +42,16 @@ impl ConsulCell {
     fn spawn(&self, place: usize) -> Replica {
         let mut server = self.cell.layout.server(place + 1, &self.data(place));
         Replica::spawn(server.args(["--consul-listen", &self.apis[place].address]).args(&self.flags))
+    }
+
+    /// Starts the agent of the node `host`, which serves `api`.
+    fn agent(&self, api: &Api, flags: &[&str]) -> Replica {
+        let addresses = self.cell.layout.addresses();
+        let mut agent =
+            bramah(&["agent", "--addresses", &addresses, "--node", "host", "--advertise", "127.0.0.9"]);
+        let agent = Replica::spawn(agent.args(["--listen", &api.address]).args(flags));
+        api.wait_until_ready();
+        agent
     }
 
     /// Bramah's own HTTP API.
