@@ -141,7 +141,8 @@ impl Storm {
         if !self.has_newest_version() || !self.may_damage(victim) {
             return;
         }
-        let (behind, number) = (&voters[1..=voters.len() / 2], self.replicas[victim].number);
+        // The others must remain a majority, also of an even number of voters.
+        let (behind, number) = (&voters[1..voters.len().div_ceil(2)], self.replicas[victim].number);
         let known = |storm: &Storm| {
             storm.members().map(|it| it.cell()?.read(roster).folders.get(&number).copied()).min()?
         };
