@@ -13,9 +13,9 @@ use crate::processes::{self, Process, lock};
 use crate::suite::tally::Missing;
 use crate::{shared_build, workspace};
 
-/// The commit of the last release, which must be updated with each release. The APIs of the Go and Python clients are
-/// compared with it too.
-pub(crate) const RELEASED: &str = "bbd31d00";
+/// The commit of the last release, which must be updated with each release. The APIs of the Go, Python and Java
+/// clients are compared with it too.
+pub(crate) const RELEASED: &str = "78e84bae";
 
 /// Timeout of a build, and of the test.
 const LIMIT: Duration = Duration::from_secs(60 * 60);

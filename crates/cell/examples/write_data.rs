@@ -1,13 +1,16 @@
 //! Writes what a replica of this version stores: `data`, a data folder that has something of everything, as a power failure
-//! leaves it, and `backups`, with a backup and the archive after it. Those of each release stay in `tests/released`, and
-//! later versions open them (docs/adding.md).
+//! leaves it, and `backups`, with a backup and the archive after it. `learner` has the identity of a folder that a leader
+//! has admitted. Those of each release stay in `tests/released`, and later versions open them (docs/adding.md).
 
 use std::fs::{self, File};
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bramah_cell::disk::RealDisk;
-use bramah_cell::{Cell, CellConfig, Change, LogOptions, Member, Tuning, WallClock, World};
+use bramah_cell::internal::{propose_tagged, push_repeatable};
+use bramah_cell::{Cell, CellConfig, Change, LogOptions, Member, Requests, Tuning, WallClock, World};
+use bramah_machine::internal::{Conditions, NoteMembers, OpenOption, Tagged, consul};
 use bramah_machine::keyspace::{Call, Operation, Origin, Put, Step};
 use bramah_machine::mirror::{Action, Cursor, MirrorCommand, Scope};
 use bramah_machine::{
@@ -20,6 +23,9 @@ use tokio::time::{Instant, sleep};
 
 /// How long anything here may take.
 const LIMIT: Duration = Duration::from_secs(60);
+
+/// The first session of Consul stays, and the second ends after the backup.
+const CONSUL_SESSIONS: [consul::Uuid; 2] = [consul::Uuid([1; 16]), consul::Uuid([2; 16])];
 
 #[tokio::main]
 async fn main() {
@@ -36,6 +42,9 @@ async fn main() {
     holder.call(&cell, Command::Acquire(Acquire { handle: held, shared: false, wait: true })).await;
     waiter.call(&cell, Command::Acquire(Acquire { handle: waiting, shared: false, wait: true })).await;
     propose(&cell, Identity::Anonymous, put(1, "first")).await;
+    fill_consuls_table(&cell).await;
+    waiter.open_semaphore(&cell).await;
+    note(&cell, NoteMembers::Folders(vec![(3, 17)])).await;
     let map = "self released 0\ncell west 2 west.example:7501\nmount closed released west /far\n";
     propose(&cell, Identity::Anonymous, CellMap::write(map.into(), 0)).await;
     let west = source_of_mirror();
@@ -67,6 +76,8 @@ async fn main() {
     // The cell has ACLs by now, so the keyspace refuses this. A replay must refuse it too.
     propose(&cell, Identity::Anonymous, put(2, "second")).await;
     propose(&cell, Identity::Anonymous, cell.read(|state| first_step(state, &west))).await;
+    call_consul(&cell, 5, consul::Operation::End(CONSUL_SESSIONS[1])).await;
+    note(&cell, NoteMembers::Folders(vec![(4, 23)])).await;
     archive(&cell, index, backups.join("segment-2")).await;
     cell.kill().await;
     fs::remove_file(data.join("lock")).expect("the replica has created it");
@@ -83,6 +94,42 @@ async fn add_learner(cell: &Cell, data: &std::path::Path, ports: &ReservedPorts)
         sleep(Duration::from_millis(10)).await;
     }
     learner.stop().await;
+    let kept = data.with_file_name("learner");
+    fs::create_dir(&kept).expect("it is new");
+    fs::copy(folder.path().join("data/identity"), kept.join("identity")).expect("there is room");
+}
+
+/// Leaves two sessions with a lock each, a tombstone, and a file with an attachment.
+async fn fill_consuls_table(cell: &Cell) {
+    use consul::{Edit, FileEdit, Operation, Step, Terms, Verb};
+    for (number, id) in (1..).zip(CONSUL_SESSIONS) {
+        let terms = Terms { name: "worker".into(), lock_delay_ns: 15_000_000_000, ..Terms::default() };
+        call_consul(cell, number, Operation::Create(id, terms.into())).await;
+    }
+    let steps = [
+        (Verb::Lock(CONSUL_SESSIONS[0]), "held"),
+        (Verb::Lock(CONSUL_SESSIONS[1]), "freed"),
+        (Verb::Set, "deleted"),
+        (Verb::Delete, "deleted"),
+    ];
+    let step = |(verb, key): (_, &str)| Step { verb, key: key.into(), value: "value".into(), flags: 7 };
+    call_consul(cell, 3, Operation::Txn(steps.map(step).into())).await;
+    let file = FileEdit {
+        path: path("/services/web/host@web"),
+        known: None,
+        new: Some(("instance".into(), "checks".into())),
+    };
+    call_consul(cell, 4, Operation::Edit(Edit(vec![file]))).await;
+}
+
+async fn call_consul(cell: &Cell, number: u64, operation: consul::Operation) {
+    let origin = Origin { sender: 1, number, settled: number - 1 };
+    note(cell, consul::Call { origin, operation }).await;
+}
+
+async fn note(cell: &Cell, command: impl Tagged) {
+    let outcome = propose_tagged(cell, &command, Instant::now() + LIMIT).await;
+    outcome.expect("it leads alone").expect("nothing is in the way");
 }
 
 /// Writes the entries after `index`, and returns the index of the last one.
@@ -163,6 +210,27 @@ impl Session {
         self.number += 1;
         let identity = Identity::Session { session: self.id, number: self.number, confirmed: 0 };
         propose(cell, identity, command).await
+    }
+
+    /// Opens `/app` with options, which only an encoded request can have.
+    async fn open_semaphore(&mut self, cell: &Cell) {
+        self.number += 1;
+        let identity = Identity::Session { session: self.id, number: self.number, confirmed: 0 };
+        let mode = Mode { read: true, write: true, change_acl: false };
+        let open = OpenNode { path: path("/app"), mode, create: None, lock_delay_ms: 0, within: None };
+        let mut conditions = Conditions::NONE;
+        conditions.opening = vec![
+            OpenOption::Acquire { shared: true },
+            OpenOption::Permits(NonZeroU32::new(3).expect("it is not zero")),
+            OpenOption::Owner("thread 1".into()),
+        ];
+        let request = Request { identity, command: Command::OpenNode(open) };
+        let encoded = request.encode_with(&conditions).expect("it can be encoded");
+        let mut requests = Requests::default();
+        push_repeatable(&mut requests, &encoded).expect("it is small");
+        let (done, outcomes) = tokio::sync::oneshot::channel();
+        cell.submit(requests, Instant::now() + LIMIT, Box::new(|result| drop(done.send(result))));
+        outcomes.await.expect("the replica runs").expect("it leads alone");
     }
 
     async fn open_node(&mut self, cell: &Cell) -> HandleId {

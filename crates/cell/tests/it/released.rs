@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::backup::{Backup, Replay, Segment, Until};
+use bramah_cell::data_folder::DataFolder;
 use bramah_cell::disk::RealDisk;
 use bramah_cell::{
     Cell, CellConfig, Change, FolderError, LogOptions, Member, StartError, Tuning, WallClock, World,
 };
+use bramah_machine::internal::{EMBARGO_VERSION, consul, free_permit, owner_of, roster};
 use bramah_machine::{
     Answer, Command, HISTORY_VERSION, Identity, Increment, NEWEST_VERSION, Request, SessionId, State,
 };
@@ -27,7 +29,7 @@ use crate::trio::{LIMIT, path};
 const FOLDERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
 
 /// The commit and the cell version of each.
-const RELEASES: [(&str, u32); 3] = [("d9361a8", 1), ("39d52ebc", 5), ("bbd31d00", 6)];
+const RELEASES: [(&str, u32); 4] = [("d9361a8", 1), ("39d52ebc", 5), ("bbd31d00", 6), ("78e84bae", 7)];
 
 /// How many commands the session of the lock's holder had sent.
 const COMMANDS: u64 = 7;
@@ -148,6 +150,31 @@ fn holds_what_version_5_added(state: &State) {
     session_of(state, "latecomer");
 }
 
+/// What only the folders of version 7 and later have.
+fn holds_what_version_7_added(state: &State) {
+    let table = consul::table(state).expect("it was opened");
+    let session = consul::Uuid([1; 16]);
+    let sessions = Vec::from_iter(table.sessions.iter().map(|(id, it)| (id, &*it.terms.name)));
+    assert_eq!(sessions, [(session, "worker")]);
+    for (key, holder) in [("held", Some(session)), ("freed", None)] {
+        let entry = table.keys.get(key).expect("it was locked");
+        assert_eq!((&entry.value[..], entry.flags, entry.session), (&b"value"[..], 7, holder));
+    }
+    assert!(table.keys.has_delays(), "the end of a session delays its lock");
+    assert!(table.keys.below("deleted").any(|(_, row)| row.entry().is_none()), "a tombstone stays");
+    let instance = path("/services/web/host@web");
+    assert_eq!(table.attachment(&instance).expect("it was attached"), "checks");
+    let revision = state.node(&instance).expect("it was written").modified_revision;
+    assert_eq!(table.stamps.of(&consul::Subject::Service("web".into())), revision);
+
+    assert_eq!([3, 4].map(|member| roster(state).folders[&member]), [17, 23]);
+
+    let semaphore = state.lock(&path("/app")).expect("its opening acquired it");
+    let (session, handle, ..) = semaphore.holders().next().expect("it is held");
+    assert_eq!(owner_of(state, session, handle), "thread 1");
+    assert_eq!(free_permit(state, session, handle, 5), Ok(Some(2)), "it has three permits");
+}
+
 /// Its host name cannot be looked up, so only the file `addresses` can lead to the learner.
 async fn remembers_its_learner(cell: &Cell, network: &Unplugged, data: &FilePath) {
     let line = std::fs::read_to_string(data.join("addresses")).expect("it was written");
@@ -183,15 +210,37 @@ async fn data_of_released_versions_opens() {
                     remembers_its_learner(&cell, &network, &data).await;
                 }
             }
+            if version >= EMBARGO_VERSION {
+                cell.read(holds_what_version_7_added);
+            }
             cell.stop().await;
         }
+    }
+}
+
+/// The id of a folder is private, but a replica that writes its identity again shows which one it has read.
+#[test]
+fn folders_of_released_versions_keep_their_ids() {
+    for (commit, _) in RELEASES.into_iter().filter(|(_, version)| *version >= EMBARGO_VERSION) {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let data = folder.path();
+        copy(&FilePath::new(FOLDERS).join(commit).join("learner"), data);
+        let line = |name: &str| {
+            let identity = std::fs::read_to_string(data.join("identity")).expect("it was written");
+            identity.lines().find_map(|line| line.strip_prefix(name)).expect("it has the line").to_owned()
+        };
+        let id = line("folder id: ");
+        let owner = DataFolder::owner_of(&RealDisk, data).expect("it is whole").expect("it is in use");
+        let opened = DataFolder::open(Arc::new(RealDisk), data, "released", owner.cell_id, 2);
+        opened.expect("it is the learner's").removed().expect("there is room");
+        assert_eq!([line("state: "), line("folder id: ")], ["removed", &*id]);
     }
 }
 
 /// Guarantee G-10: a backup has what it had, and the archive takes it to any later moment.
 #[test]
 fn backups_and_archives_of_released_versions_replay() {
-    for (commit, _) in RELEASES.into_iter().filter(|(_, version)| *version >= HISTORY_VERSION) {
+    for (commit, version) in RELEASES.into_iter().filter(|(_, version)| *version >= HISTORY_VERSION) {
         let read =
             |name| std::fs::read(format!("{FOLDERS}/{commit}/backups/{name}")).expect("it was written");
         let backup = Backup::read(&read("backup")[..]).expect("it is whole");
@@ -226,5 +275,9 @@ fn backups_and_archives_of_released_versions_replay() {
         let last = replay(Until::End);
         holds_the_tree(&last);
         holds_what_version_5_added(&last);
+        if version >= EMBARGO_VERSION {
+            assert_eq!(header.consul_keys, 2);
+            holds_what_version_7_added(&last);
+        }
     }
 }

@@ -126,7 +126,7 @@ impl History {
             _ => batch.finish(self.time_ms),
         };
         let entry = Entry::apply(&mut self.state, self.term, batch.to_vec());
-        let outcomes = entry.outcomes.clone();
+        let outcomes = entry.outcomes();
         self.entries.push(entry);
         outcomes
     }

@@ -5,17 +5,20 @@
 //! Such a file is never written anew. For another version, add its number to `RELEASED` and run the test: it writes the
 //! file. `version-N-additions` is such a file for what a version encodes as older commands, or with a tag.
 
+mod consul;
 mod history;
 mod limits;
 mod version_5;
 mod version_6;
+mod version_7;
 
 use std::collections::BTreeSet;
 
+use bramah_machine::internal::consul::News;
+use bramah_machine::internal::{Response, decode_responses, encode_responses, released, respond_with_news};
 use bramah_machine::keyspace::Effects;
 use bramah_machine::{
-    Batch, Change, LogEntry, NEWEST_VERSION, OLDEST_VERSION, Outcome, Path, Request, State, decode_outcomes,
-    encode_outcomes,
+    Batch, Change, LogEntry, NEWEST_VERSION, OLDEST_VERSION, Outcome, Path, Request, State,
 };
 use history::History;
 use twox_hash::XxHash3_64;
@@ -23,15 +26,19 @@ use twox_hash::XxHash3_64;
 use crate::snapshot::snapshot_of;
 
 /// The versions of which a program was released.
-const RELEASED: [u32; 4] = [1, 4, 5, 6];
+const RELEASED: [u32; 5] = [1, 4, 5, 6, 7];
 
 type Tell = fn() -> History;
 
 /// The files with what a version added, and the history that each was recorded from.
-const ADDITIONS: [(&str, Tell); 2] =
-    [("version-5-additions", version_5::told), ("version-6-additions", version_6::told)];
+const ADDITIONS: [(&str, Tell); 4] = [
+    ("version-5-additions", version_5::told),
+    ("version-6-additions", version_6::told),
+    ("version-7-additions", version_7::told),
+    ("version-7-consul", consul::told),
+];
 
-/// The replica that gets the replies of the keyspace.
+/// The replica that gets the replies of the keyspace and of Consul's table.
 const SENDER: u64 = 1;
 
 /// What the first release told of an event: its `Debug` was recorded.
@@ -48,8 +55,10 @@ struct Event<'a> {
 struct Entry {
     term: u64,
     batch: Vec<u8>,
-    outcomes: Vec<Outcome>,
-    /// XXH3-64 of the events as text. For a batch with the time of day, it also covers what happened in the keyspace.
+    /// Before version 7, all responses are plain, and are encoded as outcomes were.
+    responses: Vec<Response>,
+    /// XXH3-64 of the events as text. For a batch with the time of day, it also covers what happened in the keyspace
+    /// and in Consul's table.
     events: u64,
     /// That of the state.
     digest: u64,
@@ -59,7 +68,9 @@ impl Entry {
     fn apply(state: &mut State, term: u64, batch: Vec<u8>) -> Entry {
         let mut told = Vec::new();
         let mut effects = Effects { sender: Some(SENDER), ..Effects::default() };
-        let outcomes = state.apply_entry(LogEntry::decode(&batch).unwrap(), term, &mut told, &mut effects);
+        let mut news = News { sender: Some(SENDER), ..News::default() };
+        let entry = LogEntry::decode(&batch).unwrap();
+        let responses = respond_with_news(state, entry, term, &mut told, &mut effects, &mut news);
         let told: Vec<_> = told
             .iter()
             .map(|it| Event { revision: it.revision, path: &it.path, change: &it.change })
@@ -70,12 +81,17 @@ impl Entry {
                 effects.replies.iter().map(|(number, it)| (number, it.as_ref().map(|it| it.revision)));
             let keys = effects.events.iter().map(|it| (&it.version.key, it.version.revision));
             text += &format!("{:?}{:?}", Vec::from_iter(replies), Vec::from_iter(keys));
+            text += &consul::text_of(&news);
         }
-        Entry { term, batch, outcomes, events: XxHash3_64::oneshot(text.as_bytes()), digest: state.digest() }
+        Entry { term, batch, responses, events: XxHash3_64::oneshot(text.as_bytes()), digest: state.digest() }
     }
 
-    fn results(&self) -> (&[Outcome], u64, u64) {
-        (&self.outcomes, self.events, self.digest)
+    fn outcomes(&self) -> Vec<Outcome> {
+        self.responses.iter().cloned().map(released).collect()
+    }
+
+    fn results(&self) -> (&[Response], u64, u64) {
+        (&self.responses, self.events, self.digest)
     }
 
     fn write(&self, file: &mut Vec<u8>) {
@@ -83,14 +99,14 @@ impl Entry {
             file.extend_from_slice(&number.to_le_bytes());
         }
         write_part(&self.batch, file);
-        write_part(&encode_outcomes(&self.outcomes).unwrap(), file);
+        write_part(&encode_responses(&self.responses).unwrap(), file);
     }
 
     fn read(file: &mut &[u8]) -> Entry {
         let [term, events, digest] = [(); 3].map(|()| u64::from_le_bytes(take(file)));
         let batch = read_part(file).to_vec();
-        let outcomes = decode_outcomes(read_part(file)).unwrap();
-        Entry { term, batch, outcomes, events, digest }
+        let responses = decode_responses(read_part(file)).unwrap();
+        Entry { term, batch, responses, events, digest }
     }
 }
 
@@ -202,11 +218,11 @@ fn a_history_has_everything_in_it() {
 fn has_everything(entries: &[Entry]) {
     let requests = entries.iter().flat_map(requests_of);
     let commands: BTreeSet<String> = requests.map(|request| kind(format!("{:?}", request.command))).collect();
-    let outcomes = || entries.iter().flat_map(|entry| &entry.outcomes);
+    let outcomes = || entries.iter().flat_map(Entry::outcomes);
     let answers: BTreeSet<String> =
-        outcomes().filter_map(|it| it.as_ref().ok()).map(|it| kind(format!("{it:?}"))).collect();
+        outcomes().filter_map(Result::ok).map(|it| kind(format!("{it:?}"))).collect();
     let refusals: BTreeSet<String> =
-        outcomes().filter_map(|it| it.as_ref().err()).map(|it| kind(format!("{it:?}"))).collect();
+        outcomes().filter_map(Result::err).map(|it| kind(format!("{it:?}"))).collect();
     assert_eq!(
         (commands.len(), answers.len(), refusals.len()),
         (23, 12, 24),

@@ -60,7 +60,7 @@ pub(super) fn put(key: &'static str, lease: i64) -> Operation {
     Operation::Step(Step::Put(Put { key, value, lease: Some(lease), returns_previous: false }))
 }
 
-fn conditions(fill: impl FnOnce(&mut Conditions)) -> Conditions {
+pub(super) fn conditions(fill: impl FnOnce(&mut Conditions)) -> Conditions {
     let mut conditions = Conditions::NONE;
     fill(&mut conditions);
     conditions
@@ -343,7 +343,7 @@ impl History {
         self.send(self.call(put("promoted/x", 0))).unwrap();
     }
 
-    fn revoked_tokens(&mut self, west: &History) {
+    pub(super) fn revoked_tokens(&mut self, west: &History) {
         let session = self.session();
         let with = |token| conditions(|it| it.token = Some(token));
         let first = self.run_if(key("token"), add("/n"), with(REVOKED));

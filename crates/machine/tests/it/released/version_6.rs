@@ -19,7 +19,7 @@ use bramah_machine::{
 use super::history::{History, acquire, ann, creation, delete, directory, open, path};
 use super::version_5::{addition, put, refused, tree, write};
 
-const HISTORY_ID: u64 = 0x0123_4567_89ab_cdef;
+pub(super) const HISTORY_ID: u64 = 0x0123_4567_89ab_cdef;
 
 pub(super) fn told() -> History {
     let (mut east, mut west) = (History::new(), History::new());
@@ -40,31 +40,31 @@ pub(super) fn told() -> History {
     east
 }
 
-fn begin() -> MoveStep {
+pub(super) fn begin() -> MoveStep {
     let (addresses, advertised) = (vec!["e:1".into(), "b:1".into()], vec!["a:1".into(), "b:1".into()]);
     MoveStep::Begin { addresses, advertised, cluster: 1, secret: Some(5) }
 }
 
-fn keys(prefix: &'static str) -> Scope {
+pub(super) fn keys(prefix: &'static str) -> Scope {
     Scope::Keys(prefix.into())
 }
 
 impl History {
-    fn tagged_by(&mut self, identity: &Identity, command: &impl Tagged) -> Outcome {
+    pub(super) fn tagged_by(&mut self, identity: &Identity, command: &impl Tagged) -> Outcome {
         self.time_ms += 3;
         self.encoded_entry(vec![encode_tagged(identity, command, &Conditions::NONE).unwrap()]).remove(0)
     }
 
-    fn tagged(&mut self, command: impl Tagged) -> Outcome {
+    pub(super) fn tagged(&mut self, command: impl Tagged) -> Outcome {
         self.tagged_by(&Identity::Anonymous, &command)
     }
 
-    fn open_file(&mut self, session: SessionId, text: &str) -> HandleId {
+    pub(super) fn open_file(&mut self, session: SessionId, text: &str) -> HandleId {
         self.open(session, open(text, Some(creation(NodeKind::File, false))))
     }
 
     /// Whether a new session gets the lock at once.
-    fn can_lock(&mut self, text: &str) -> bool {
+    pub(super) fn can_lock(&mut self, text: &str) -> bool {
         let session = self.session();
         let handle = self.open_file(session, text);
         let is_granted = self.by(session, acquire(handle, false, false)).is_ok();
@@ -72,7 +72,7 @@ impl History {
         is_granted
     }
 
-    fn pass(&mut self, milliseconds: u64) {
+    pub(super) fn pass(&mut self, milliseconds: u64) {
         self.time_ms += milliseconds;
         self.send(Command::PassTime).unwrap();
     }
@@ -102,7 +102,7 @@ impl History {
         assert_eq!([silent, revoked].map(|session| lapse_of(&self.state, session)), [due, ends]);
     }
 
-    fn spares(&mut self) {
+    pub(super) fn spares(&mut self) {
         let roles = [
             Standby::Spare,
             Standby::Readmitted { voters: 3 },
@@ -149,19 +149,19 @@ impl History {
         }
     }
 
-    fn step(&mut self, step: MoveStep) -> Outcome {
+    pub(super) fn step(&mut self, step: MoveStep) -> Outcome {
         let turn = self.state.etcd_link().map_or(7, |link| link.turn);
         self.tagged(Move { turn, step })
     }
 
-    fn enter(&mut self, phases: &[Phase]) {
+    pub(super) fn enter(&mut self, phases: &[Phase]) {
         for &phase in phases {
             self.step(MoveStep::Enter { phase, revision: None, why: format!("{phase:?}") }).unwrap();
             self.send(self.call(put("moved", 0))).unwrap();
         }
     }
 
-    fn restart(&mut self) {
+    pub(super) fn restart(&mut self) {
         self.tagged(BeginTimeline { id: self.entries.len() as u64, after_restart: true }).unwrap();
     }
 
@@ -220,7 +220,7 @@ impl History {
         self.send(Command::Delete(delete("/filler"))).unwrap();
     }
 
-    fn act(&mut self, id: u64, action: Action) {
+    pub(super) fn act(&mut self, id: u64, action: Action) {
         self.send(self.mirror(id).command(action)).unwrap();
     }
 
@@ -260,7 +260,7 @@ impl History {
         self.pass(700_000);
     }
 
-    fn hear_north(&mut self, holdings: &[(&str, Tenure)], seen: Option<Progress>) {
+    pub(super) fn hear_north(&mut self, holdings: &[(&str, Tenure)], seen: Option<Progress>) {
         let holding = |&(top, tenure): &(&str, _)| Holding {
             source: tree(top),
             history: HISTORY_ID,
