@@ -141,6 +141,9 @@ pub(crate) fn attach(checks: &mut Checks, attachment: &[u8]) {
 }
 
 #[cfg(test)]
+mod released;
+
+#[cfg(test)]
 mod tests {
     use bramah_consul::records::Check;
 

@@ -5,6 +5,8 @@ mod schedule;
 mod authority;
 mod trouble;
 mod steps;
+#[cfg(test)]
+mod released;
 
 use std::collections::{BTreeSet, HashSet};
 use std::convert::Infallible;

@@ -26,6 +26,11 @@ use crate::store::{Store, chain_of, stored};
 const ORDER_LIMIT: u64 = 1_800;
 const MAX_ERROR_CHARS: usize = 1_000;
 
+/// The name of the file with the account at the authority that has this directory.
+pub(super) fn file_of_account(directory: &str) -> String {
+    format!(".account-{:016x}", key_of(directory.as_bytes()))
+}
+
 pub(super) struct Orderer<'a> {
     pub(super) client: &'a Client,
     pub(super) store: &'a Store,
@@ -120,7 +125,7 @@ impl Orderer<'_> {
     }
 
     fn account_path(&self) -> String {
-        self.store.path(&format!(".account-{:016x}", key_of(self.directory().as_bytes())))
+        self.store.path(&file_of_account(self.directory()))
     }
 
     async fn guarded(&self, operation: TxnOp) -> Result<(), Error> {

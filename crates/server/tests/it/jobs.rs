@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use crate::raw::{Alone, LIMIT, alone, alone_with};
 use crate::recipes::{in_long_time, in_time};
 
-async fn connect(replica: &Alone) -> Client {
+pub(crate) async fn connect(replica: &Alone) -> Client {
     let builder = Client::builder().addresses(replica.server.client_address().to_string());
     builder.deadline(LIMIT).lease(Duration::from_secs(60)).connect().await.unwrap()
 }

@@ -22,6 +22,7 @@ mod principals;
 mod raw;
 mod recipes;
 mod jobs;
+mod released_queues;
 mod revocation;
 mod s3;
 mod session;
