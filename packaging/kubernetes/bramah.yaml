@@ -216,7 +216,7 @@ spec:
               app.kubernetes.io/name: bramah
       containers:
         - name: bramah
-          image: bramah:0.1.1
+          image: bramah:0.1.2
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
