@@ -1,5 +1,6 @@
 //! `cargo xtask tidy`: checks rules of this repository that no compiler knows.
 
+mod files;
 mod dependencies;
 mod formats;
 mod guarantees;
@@ -10,19 +11,15 @@ mod published;
 mod purity;
 mod snippets;
 mod sources;
-mod words;
+mod home_folders;
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
+use self::files::text_files;
 use crate::{figures, no_more, workspace};
-
-/// Folders that are not checked. In a work tree, `.git` is a file.
-const SKIPPED: &[&str] =
-    &["node_modules", ".git", "target", ".venv", ".mypy_cache", ".pytest_cache", ".ruff_cache"];
 
 /// Generated Rust code, which is not checked.
 const GENERATED: &str = "/src/generated/";
@@ -50,7 +47,7 @@ pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
     let files = text_files(root)?;
     let mut problems = Vec::new();
     for file in &files {
-        problems.extend(words::problems(file));
+        problems.extend(home_folders::problems(file));
         problems.extend(purity::problems(file));
         if file.path.ends_with(".rs") && !file.path.contains(GENERATED) {
             problems.extend(sources::problems(file));
@@ -71,33 +68,4 @@ pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
 /// Only the links that lead nowhere.
 pub(crate) fn broken_links(root: &Path) -> Result<Vec<String>> {
     Ok(links::problems(root, &text_files(root)?))
-}
-
-fn text_files(root: &Path) -> Result<Vec<TextFile>> {
-    let mut folders = vec![root.to_path_buf()];
-    let mut files = Vec::new();
-    while let Some(folder) = folders.pop() {
-        let entries = fs::read_dir(&folder).with_context(|| format!("cannot list {}", folder.display()))?;
-        for entry in entries {
-            let entry = entry?;
-            let kind = entry.file_type()?;
-            if SKIPPED.iter().any(|skipped| entry.file_name() == *skipped) {
-                continue;
-            }
-            if kind.is_dir() {
-                folders.push(entry.path());
-            } else if kind.is_file() {
-                files.extend(text_file(root, entry.path())?);
-            }
-        }
-    }
-    files.sort_by(|one, other| one.path.cmp(&other.path));
-    Ok(files)
-}
-
-/// `None` for a file that is not text.
-fn text_file(root: &Path, path: PathBuf) -> Result<Option<TextFile>> {
-    let bytes = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    let relative = path.strip_prefix(root).unwrap_or(&path).to_string_lossy().replace('\\', "/");
-    Ok(String::from_utf8(bytes).ok().map(|text| TextFile { path: relative, text }))
 }
