@@ -137,6 +137,8 @@ Usage: cargo xtask COMMAND [OPTIONS]
   bench … --record     put the results into docs/figures.json, and from there into the README and the manual
   bench … --program PATH  measure an existing program, instead of building one with the profile `measure`
   bench … --release    measure a release build, which takes much longer to build; --record implies this
+  package all          build the archives, the Debian package, the wheel, the jar and the chart into target/dist, with checksums
+                         --arch NAME  only the archive for x86_64 or aarch64, beside the other packages
   package deb          build the Debian package with the program, its unit, settings, manual and completions
                          --program PATH  an existing program to put into it, instead of building one
   package tar          build archives with a static binary for x86_64 and aarch64, and their checksums

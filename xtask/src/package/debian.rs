@@ -7,6 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+use super::tools::Tool;
 use super::{output, version};
 
 /// Files of the repository, and where the package has them.
@@ -35,6 +36,10 @@ const COMPLETIONS: &[(&str, &str)] = &[
     ("zsh", "usr/share/zsh/vendor-completions/_bramah"),
 ];
 
+pub(super) fn tools() -> Vec<Tool> {
+    ["dpkg", "dpkg-deb", "gzip"].map(Tool::program).into()
+}
+
 /// Builds the package in `folder`, with this program and the licences of what it contains. Returns the path.
 pub(super) fn build(root: &Path, program: &Path, notices: &str, folder: &Path) -> Result<PathBuf> {
     let architecture = output(Command::new("dpkg").arg("--print-architecture"))?;
@@ -60,6 +65,7 @@ pub(super) fn build(root: &Path, program: &Path, notices: &str, folder: &Path) -
 
     let package = folder.join(format!("bramah_{version}_{architecture}.deb"));
     output(Command::new("dpkg-deb").args(["--root-owner-group", "--build"]).arg(&contents).arg(&package))?;
+    fs::remove_dir_all(&contents)?;
     Ok(package)
 }
 
@@ -126,19 +132,16 @@ fn needed_glibc(program: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::package::testing::folder_for;
     use crate::workspace;
 
     #[test]
     fn the_package_has_each_file_at_its_place() {
-        let is_missing = |tool: &&str| Command::new(tool).arg("--version").output().is_err();
-        if let Some(missing) = ["dpkg", "dpkg-deb", "gzip"].into_iter().find(is_missing) {
-            println!("LEFT OUT: {missing} is not installed");
-            return;
-        }
+        let Some(folder) = folder_for("debian", tools()) else { return };
         let root = workspace::root().unwrap();
         let program = root.join("xtask/src/package/program_for_tests.sh");
-        let folder = workspace::target(&root).unwrap().join("debian-for-tests");
         let package = build(&root, &program, "notices", &folder).unwrap();
+        assert_eq!(folder.read_dir().unwrap().count(), 1, "the unpacked files do not belong in a release");
 
         let listed = output(Command::new("dpkg-deb").arg("--contents").arg(&package)).unwrap();
         let listed = String::from_utf8(listed).unwrap();

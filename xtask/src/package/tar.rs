@@ -7,6 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
+use super::tools::Tool;
 use super::{LIMIT, output, version};
 use crate::processes::Process;
 use crate::workspace;
@@ -20,8 +21,6 @@ const FILES: [&str; 5] = [
     "packaging/systemd/bramah.service",
 ];
 
-const CHECKSUMS: &str = "SHA256SUMS";
-
 const GLIBC_NOTICE: &str = "\
 This binary is statically linked with the GNU C Library, which is licensed under the GNU Lesser General Public License,
 version 2.1 or later. Its source code and licence are at https://www.gnu.org/software/libc/. To link Bramah with another
@@ -29,15 +28,44 @@ version of the library, run `cargo xtask package tar` in Bramah's source code.
 
 ";
 
+/// The tools for [`build`].
+pub(super) fn tools() -> Vec<Tool> {
+    vec![
+        Tool::new("GNU tar", "tar", &["--version"]).if_output(|version| version.contains("GNU tar")),
+        Tool::program("gzip"),
+    ]
+}
+
+/// The tools for [`compile`].
+pub(super) fn compilers(architectures: &[&str]) -> Vec<Tool> {
+    let mut tools = Vec::new();
+    for &architecture in architectures {
+        if architecture == env::consts::ARCH {
+            tools.push(Tool::static_libc("cc"));
+        } else {
+            tools.push(Tool::static_libc(&cross_compiler(architecture)));
+            tools.push(Tool::rust_target(&rust_target(architecture)));
+        }
+    }
+    tools
+}
+
+pub(super) fn rust_target(architecture: &str) -> String {
+    format!("{architecture}-unknown-linux-gnu")
+}
+
+fn cross_compiler(architecture: &str) -> String {
+    format!("{architecture}-linux-gnu-gcc")
+}
+
 /// Compiles the binary for `architecture`, and returns its path.
 pub(super) fn compile(root: &Path, architecture: &str) -> Result<PathBuf> {
     let mut cargo = workspace::cargo(root, &["rustc", "--release", "--locked", "--package", "bramah"]);
     let mut folder = workspace::target(root)?;
     // Without `--target`, cargo reuses the libraries of an ordinary release build.
     if architecture != env::consts::ARCH {
-        let target = format!("{architecture}-unknown-linux-gnu");
-        let linker = format!("{architecture}-linux-gnu-gcc");
-        output(Command::new(&linker).arg("--version"))?;
+        let target = rust_target(architecture);
+        let linker = cross_compiler(architecture);
         cargo.args(["--target", &target, "--config", &format!("target.{target}.linker='{linker}'")]);
         folder.push(target);
     }
@@ -48,7 +76,7 @@ pub(super) fn compile(root: &Path, architecture: &str) -> Result<PathBuf> {
     Ok(folder.join("release/bramah"))
 }
 
-/// Writes the archive into `folder`, updates the checksums of all archives there, and returns the archive's path.
+/// Writes the archive into `folder`, and returns its path.
 pub(super) fn build(
     root: &Path,
     program: &Path,
@@ -72,39 +100,25 @@ pub(super) fn build(
     let neutral = ["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u+rw,go=rX"];
     output(Command::new("tar").current_dir(folder).args(neutral).args(["-czf", &archive, &name]))?;
     fs::remove_dir_all(&contents)?;
-    write_checksums(folder)?;
     Ok(folder.join(archive))
-}
-
-fn write_checksums(folder: &Path) -> Result<()> {
-    let names = fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name()));
-    let mut archives = names.collect::<Result<Vec<_>>>()?;
-    archives.retain(|name| name.to_string_lossy().ends_with(".tar.gz"));
-    archives.sort();
-    let checksums = output(Command::new("sha256sum").current_dir(folder).args(archives))?;
-    Ok(fs::write(folder.join(CHECKSUMS), checksums)?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::package::testing::{folder_for, printed};
 
     #[test]
-    fn each_archive_has_the_binary_and_a_checksum() {
+    fn an_archive_has_the_binary_the_licences_and_the_units() {
+        let Some(folder) = folder_for("tar", tools()) else { return };
         let root = workspace::root().unwrap();
         let program = root.join("xtask/src/package/program_for_tests.sh");
-        let folder = workspace::target(&root).unwrap().join("tar-for-tests");
-        let _ = fs::remove_dir_all(&folder);
-        build(&root, &program, "x86_64", "notices", &folder).unwrap();
         let archive = build(&root, &program, "aarch64", "notices", &folder).unwrap();
 
-        let text = |command: &mut Command| String::from_utf8(output(command).unwrap()).unwrap();
-        let listed = text(Command::new("tar").arg("-tvf").arg(archive));
+        let listed = printed(Command::new("tar").arg("-tvf").arg(archive));
         let binary = listed.lines().find(|line| line.ends_with("-linux-aarch64/bramah")).expect(&listed);
         assert!(binary.starts_with("-rwxr-xr-x 0/0"), "{binary}");
         assert!(listed.contains("/LICENSE") && listed.contains("/third-party-licences"), "{listed}");
         assert!(listed.contains("/bramah-agent.service"), "{listed}");
-        let checked = text(Command::new("sha256sum").current_dir(&folder).args(["--check", CHECKSUMS]));
-        assert_eq!(checked.lines().count(), 2, "{checked}");
     }
 }
