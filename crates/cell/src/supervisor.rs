@@ -46,7 +46,7 @@ struct Supervisor<'a> {
     warn_of_disk_at: Duration,
 }
 
-/// Runs until openraft stops.
+/// Runs until the replica or openraft stops.
 pub(crate) async fn run_policy(replica: Arc<Replica>, leadership: watch::Sender<Leadership>) {
     let supervisor = Supervisor {
         replica: &replica,
@@ -65,6 +65,7 @@ impl Supervisor<'_> {
         let replica = self.replica;
         let vitals = &replica.elections.vitals;
         let mut metrics = replica.server_states.clone();
+        let mut stop = replica.stop.subscribe();
         let mut measuring = measure_free_space(replica).boxed();
         loop {
             let raft = metrics.borrow_and_update().clone();
@@ -78,6 +79,8 @@ impl Supervisor<'_> {
             let ends_by_progress = verdict.outage.is_some_and(|outage| outage.cause != OutageCause::Memory);
             tokio::select! {
                 biased;
+                // openraft stops next, and would log an error for any further action.
+                () = stop.wait_for(|stop| *stop).map(drop) => break,
                 changed = metrics.changed() => if changed.is_err() { break },
                 () = vitals.news.notified() => {}
                 () = vitals.network.links.local.link_changes.notified() => {}

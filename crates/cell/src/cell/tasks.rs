@@ -45,9 +45,8 @@ impl Tasks {
         spawn("stored addresses", store_addresses(replica(), network.links.local.found.subscribe()).boxed());
         let links = Arc::clone(&network.links).run(server_states.clone(), network.addresses.clone());
         spawn("peer links", links.boxed());
-        // This one ends with openraft.
+        // The policy, the proposer and the service for peers still have something to do when the replica stops.
         spawn_to_end("the policy", run_policy(replica(), self.leadership).boxed());
-        // The proposer and the service for peers still have something to do when the replica stops.
         spawn_to_end("proposals", self.proposer.run().boxed());
         spawn("read indexes", self.read_indexes.run(self.barriers_asked).boxed());
         spawn("caches", self.relay.run().boxed());

@@ -33,7 +33,9 @@ impl PeerService {
             std::future::ready(rpc.ok())
         });
         let service = self.clone();
-        let answers = without_repeats(self.raft.stream_append(requests)).map(move |answer| {
+        // Both directions end before openraft stops, because it logs an error for each message that it cannot answer.
+        let answers = self.raft.stream_append(requests.take_until(self.stopped())).take_until(self.stopped());
+        let answers = without_repeats(answers).map(move |answer| {
             let message = service.reply(&answer.map_err(internal)?);
             Ok(PeerMessage { commit_may_wait: !service.network.links.local.machine.is_awaited(), ..message })
         });

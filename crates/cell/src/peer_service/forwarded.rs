@@ -63,7 +63,8 @@ impl PeerService {
             return None;
         }
         let vote = Body::from_body(&barrier.vote).ok()?;
-        self.network.confirmations.read_index_with(&self.raft, barrier.follower, vote).await
+        let index = self.network.confirmations.read_index_with(&self.raft, barrier.follower, vote);
+        self.unless_stopped(index).await.ok()?
     }
 }
 

@@ -24,7 +24,8 @@ impl PeerService {
             tokio::time::sleep(self.network.log.longest_sync()).await;
         }
         // openraft answers without waiting for later entries to reach the disk, so no disk delays a read (guarantee G-8).
-        let answer = HeartbeatAnswer::of(self.raft.append_entries(rpc).await.map_err(internal)?);
+        let answer =
+            HeartbeatAnswer::of(self.unless_stopped(self.raft.append_entries(rpc)).await?.map_err(internal)?);
         Ok(self.reply(&answer))
     }
 }

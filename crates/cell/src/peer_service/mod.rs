@@ -130,6 +130,15 @@ impl PeerService {
         async move { drop(stop.wait_for(|stop| *stop).await) }
     }
 
+    /// Abandons a call to openraft when this replica stops. Peers go on calling, and openraft would log an error each time.
+    async fn unless_stopped<T>(&self, call: impl Future<Output = T>) -> Result<T, Status> {
+        tokio::select! {
+            biased;
+            () = self.stopped() => Err(Status::unavailable("this replica is stopping")),
+            answer = call => Ok(answer),
+        }
+    }
+
     fn check_cell(&self, theirs: u64) -> Result<(), Status> {
         let ours = self.network.cell_id;
         if ours == theirs {
@@ -253,7 +262,9 @@ impl PeerApi for PeerService {
 
     async fn vote(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
         let rpc = self.hear_candidate(request.get_ref())?;
-        Ok(Response::new(self.reply(&self.elections.vote(rpc).await.map_err(internal)?)))
+        Ok(Response::new(
+            self.reply(&self.unless_stopped(self.elections.vote(rpc)).await?.map_err(internal)?),
+        ))
     }
 
     async fn pre_vote(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
@@ -263,7 +274,7 @@ impl PeerApi for PeerService {
             let not_yet = !self.is_ready_to_vote(&rpc.vote).await?;
             return Ok(Response::new(PeerMessage { cell_id, not_yet, ..PeerMessage::default() }));
         }
-        let answer = self.elections.pre_vote(&rpc).await.map_err(internal)?;
+        let answer = self.unless_stopped(self.elections.pre_vote(&rpc)).await?.map_err(internal)?;
         let not_yet = match message.only_asks {
             true => answer.vote_granted && !self.network.log.has_prepared(&rpc.vote),
             false => answer.vote_granted && !self.is_ready_to_vote(&rpc.vote).await?,
@@ -275,7 +286,8 @@ impl PeerApi for PeerService {
         let message = request.into_inner();
         self.check_receiver(message.cell_id, message.to)?;
         self.participation.check_voting()?;
-        let answer = self.raft.handle_transfer_leader(Body::from_body(&message.body)?).await;
+        let transfer = self.raft.handle_transfer_leader(Body::from_body(&message.body)?);
+        let answer = self.unless_stopped(transfer).await?;
         Ok(Response::new(self.reply(&answer.map_err(internal)?)))
     }
 
@@ -304,7 +316,8 @@ impl PeerApi for PeerService {
         self.participation.check_leader(&vote)?;
         let (file, _until_installed) = self.receive(first, &mut chunks).await?;
         let snapshot = SnapshotOf::<TypeConfig, SnapshotFile> { meta: file.meta().clone(), snapshot: file };
-        let answer = self.raft.install_full_snapshot(vote, snapshot).await.map_err(internal)?;
+        let answer =
+            self.unless_stopped(self.raft.install_full_snapshot(vote, snapshot)).await?.map_err(internal)?;
         Ok(Response::new(self.reply(&answer.vote)))
     }
 
