@@ -1,8 +1,8 @@
-//! Arranges `bramah --help` by task.
+//! Arranges `bramah --help` by task, and keeps the help of a command to its own flags.
 
 use std::fmt::Write;
 
-use clap::Command;
+use clap::{Arg, Command};
 
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Run a cell", &["dev", "server", "check", "demo", "bench"]),
@@ -24,7 +24,7 @@ const EXAMPLES: &str = "  bramah dev                                 # a cell on
   bramah --addresses 10.0.0.1:7501 status
   bramah help backup restore";
 
-/// The same definition, whose help lists the commands in groups. clap has no headings for them.
+/// The definition of the program, whose help lists the commands in groups. clap has no headings for them.
 pub(super) fn grouped(program: Command) -> Command {
     let (style, mut lists) = (*program.get_styles().get_header(), String::new());
     for (heading, names) in GROUPS {
@@ -36,10 +36,32 @@ pub(super) fn grouped(program: Command) -> Command {
             .help_template("{subcommands}");
         let _ = writeln!(lists, "{style}{heading}:{style:#}\n{}", group.render_help().ansi());
     }
-    program.help_template(format!(
+    with_brief_common_flags(program).help_template(format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{lists}{style}Examples:{style:#}\n{EXAMPLES}\n\n\
          {style}Flags of every command:{style:#}\n{{options}}{{after-help}}"
     ))
+}
+
+/// Lets each command only name the flags that all have. The help of the program itself describes them.
+fn with_brief_common_flags(program: Command) -> Command {
+    let common = Vec::from_iter(program.get_arguments().filter(|flag| flag.is_global_set()).cloned());
+    program.mut_subcommands(|command| naming(command, &common))
+}
+
+/// Replaces the descriptions of these flags by their names, in a command and in all below it.
+fn naming(command: Command, common: &[Arg]) -> Command {
+    let is_inherited = |flag: &&Arg| command.get_arguments().all(|own| own.get_id() != flag.get_id());
+    let inherited = Vec::from_iter(common.iter().filter(is_inherited));
+    let names = Vec::from_iter(inherited.iter().filter_map(|flag| Some(format!("--{}", flag.get_long()?))));
+    let style = *command.get_styles().get_header();
+    let own_end = command.get_after_help().map(|text| format!("\n\n{}", text.ansi())).unwrap_or_default();
+    let end = format!(
+        "{style}Flags of every command{style:#} (see `bramah --help`):\n  {}{own_end}",
+        names.join(", ")
+    );
+    // clap passes a global flag down only to a command that lacks it, so a hidden copy takes its place.
+    let hidden = inherited.into_iter().map(|flag| flag.clone().hide(true));
+    command.args(hidden).after_help(end).mut_subcommands(|below| naming(below, common))
 }
 
 #[cfg(test)]
@@ -60,6 +82,20 @@ mod tests {
         assert_eq!(listed, shown);
         let help = Cli::read(["bramah".into(), "--help".into()]).unwrap_err().to_string();
         assert!(help.contains("Operate:\n  status ") && help.contains("--addresses"), "{help}");
+    }
+
+    #[test]
+    fn a_command_describes_its_own_flags_and_only_names_the_common_ones() {
+        let help = |line: &str| Cli::read(line.split(' ').map(Into::into)).unwrap_err().to_string();
+        for line in
+            ["bramah tree --help", "bramah tree --json -h", "bramah help backup restore", "bramah server -h"]
+        {
+            let help = help(line);
+            assert!(help.contains("--token-file, ") && !help.contains("BRAMAH_TOKEN_FILE"), "{help}");
+        }
+        assert!(help("bramah tree --help").contains("Maximum number of levels"));
+        assert!(help("bramah --help").contains("BRAMAH_TOKEN_FILE"));
+        assert!(help("bramah tree --adresses a:1").contains("'--addresses'"), "a typo still gets its hint");
     }
 
     #[test]
