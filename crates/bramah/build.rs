@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
-/// As many digits as the manual uses for the commits of releases.
+/// Enough digits to tell the commits of this repository apart.
 const DIGITS: usize = 8;
 
 fn main() {

@@ -4,6 +4,7 @@
 
 pub mod input;
 mod numbers;
+mod platform;
 mod memory_limit;
 pub mod output;
 pub mod log;
@@ -25,9 +26,7 @@ use output::{Exit, Failure, Printer};
 pub fn main() -> ExitCode {
     // Parsing all commands takes most of the time of a helper, and several huge pages of a process that lives long.
     match std::env::args_os().nth(1).as_ref().and_then(|name| name.to_str()) {
-        Some("server" | "agent" | "lock" | "elect" | "watch" | "run") => {
-            _ = memory_limit::suspend_huge_pages()
-        }
+        Some("server" | "agent" | "lock" | "elect" | "watch" | "run") => _ = platform::suspend_huge_pages(),
         Some(name) if Helper::has_subcommand(name) => {
             if let Ok(helper) = Helper::try_parse() {
                 return finish(run_helper(&helper), false);
@@ -51,6 +50,7 @@ fn finish(result: Result<(), Failure>, as_json: bool) -> ExitCode {
 
 /// Runs the command.
 pub fn run(cli: Cli) -> Result<(), Failure> {
+    bramah_server::internal::raise_low_default_of_open_files();
     let shared = cli.shared;
     let printer = Printer { json: shared.is_json() };
     match cli.command {

@@ -77,6 +77,7 @@
 )]
 
 // Each module uses only those above it.
+mod platform;
 mod error;
 mod embargo;
 mod node;
@@ -93,6 +94,9 @@ mod recipes;
 
 #[cfg(feature = "discovery")]
 pub mod discovery;
+
+#[doc(hidden)]
+pub mod internal;
 
 #[cfg(test)]
 mod fuzz;

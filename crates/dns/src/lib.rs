@@ -5,6 +5,7 @@
 //! the query without allocating, finds the records, and copies them. `docs/dns.md` describes the names, and
 //! what is refused.
 
+mod platform;
 mod counts;
 mod name;
 mod query;

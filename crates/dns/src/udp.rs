@@ -1,25 +1,20 @@
 //! UDP: each socket has a thread, which receives and sends many datagrams at a time.
 
-use std::array::from_fn;
-use std::io::{IoSlice, IoSliceMut};
+use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
-use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nix::errno::Errno;
-use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, recvmmsg, sendmmsg};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::answer::{MAX_CONSUL_UDP_BYTES, Reply, Responder, Transport};
 use crate::counts::Counters;
 use crate::forward::Forwarder;
+use crate::platform::{BATCH, Datagram, Transfer};
 use crate::table::Table;
 
-/// Maximum number of datagrams for one system call.
-const BATCH: usize = 32;
 /// Longer queries are truncated; no client needs them.
 const MAX_QUERY_BYTES: usize = 2048;
 /// How long a socket waits before it checks whether to stop.
@@ -38,13 +33,9 @@ pub(crate) struct Listener {
     pub(crate) runtime: Handle,
 }
 
-/// The length of a datagram, and its sender or receiver.
-type Datagram = (usize, SockaddrStorage);
-
-/// The buffers for one direction. The headers contain pointers to the addresses of the last call, so
-/// receiving and sending need separate buffers.
+/// The buffers for one direction.
 struct Batch<const LENGTH: usize> {
-    headers: MultiHeaders<SockaddrStorage>,
+    transfer: Transfer,
     buffers: Box<[[u8; LENGTH]; BATCH]>,
     datagrams: Vec<Datagram>,
 }
@@ -59,7 +50,9 @@ impl Listener {
         while !self.stop.load(Ordering::Relaxed) {
             match inbox.receive(&self.socket) {
                 Ok(()) => {}
-                Err(Errno::EAGAIN | Errno::EINTR) => continue,
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+                    continue;
+                }
                 Err(error) => {
                     tracing::warn!(%error, "DNS cannot receive over UDP");
                     std::thread::sleep(PAUSE);
@@ -104,12 +97,11 @@ impl Listener {
         &self,
         packet: &[u8],
         refusal: &mut [u8],
-        client: SockaddrStorage,
+        client: SocketAddr,
         responder: &mut Responder,
     ) -> bool {
-        let client = standard(client);
-        let served = |forwarder: &&Arc<Forwarder>| client.is_some_and(|client| forwarder.serves(client.ip()));
-        let (Some(forwarder), Some(client)) = (self.forwarder.as_ref().filter(served), client) else {
+        let Some(forwarder) = self.forwarder.as_ref().filter(|forwarder| forwarder.serves(client.ip()))
+        else {
             responder.counts.refused += 1;
             return false;
         };
@@ -129,48 +121,24 @@ impl Listener {
     }
 }
 
-fn standard(address: SockaddrStorage) -> Option<SocketAddr> {
-    let v4 = address.as_sockaddr_in().map(|&address| SocketAddr::V4(address.into()));
-    v4.or_else(|| address.as_sockaddr_in6().map(|&address| SocketAddr::V6(address.into())))
-}
-
 impl<const LENGTH: usize> Batch<LENGTH> {
     fn new() -> Batch<LENGTH> {
         Batch {
-            headers: MultiHeaders::preallocate(BATCH, None),
+            transfer: Transfer::new(),
             buffers: vec![[0; LENGTH]; BATCH].try_into().expect("it has this length"),
             datagrams: Vec::with_capacity(BATCH),
         }
     }
 
-    /// Waits for one datagram, and receives all others that have arrived.
-    fn receive(&mut self, socket: &UdpSocket) -> Result<(), Errno> {
+    /// Waits for at least one datagram.
+    fn receive(&mut self, socket: &UdpSocket) -> io::Result<()> {
         self.datagrams.clear();
-        let mut slices = self.buffers.each_mut().map(|buffer| [IoSliceMut::new(buffer)]);
-        let flags = MsgFlags::MSG_WAITFORONE;
-        let received = recvmmsg(socket.as_raw_fd(), &mut self.headers, slices.iter_mut(), flags, None)?;
-        for datagram in received {
-            // Without an address there is no way to answer. This does not occur with UDP.
-            let Some(client) = datagram.address else { continue };
-            self.datagrams.push((datagram.bytes, client));
-        }
-        Ok(())
+        self.transfer.receive(socket, &mut self.buffers, &mut self.datagrams)
     }
 
     /// Sends all datagrams. If one cannot be sent, it is skipped, and its client asks again.
     fn send(&mut self, socket: &UdpSocket) {
-        let count = self.datagrams.len();
-        let datagram = |at: usize| self.datagrams.get(at);
-        let length = |at| datagram(at).map_or(0, |&(length, _)| length);
-        let slices: [_; BATCH] = from_fn(|at| [IoSlice::new(&self.buffers[at][..length(at)])]);
-        let clients: [_; BATCH] = from_fn(|at| datagram(at).map(|&(_, client)| client));
-        let mut sent = 0;
-        while sent < count {
-            let (slices, clients) = (slices[sent..count].iter(), &clients[sent..count]);
-            let flags = MsgFlags::empty();
-            let result = sendmmsg(socket.as_raw_fd(), &mut self.headers, slices, clients, [], flags);
-            sent += result.map_or(1, |sent| sent.count().max(1));
-        }
+        self.transfer.send(socket, &self.buffers, &self.datagrams);
         self.datagrams.clear();
     }
 }

@@ -4,15 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+pub(crate) use bramah_client::internal::uptime;
 use http::HeaderValue;
-use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
-
-/// The time since the machine started. Unlike an `Instant`, it goes on while the machine is suspended.
-pub(crate) fn uptime() -> Duration {
-    clock_gettime(ClockId::Boottime).try_into().unwrap_or(Duration::MAX)
-}
 
 /// [`uptime`], or its like in a simulation.
 pub(crate) type Uptime = fn() -> Duration;

@@ -6,6 +6,7 @@
 //! cell. [`trace_context`] is a call's trace context. [`diagnosis`] diagnoses a cell's problems from the
 //! status of its replicas.
 
+mod platform;
 pub mod limits;
 #[cfg(feature = "registry")]
 pub mod registry;

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::platform::proc_folder;
+
 /// CPU time of this process so far.
 pub(crate) fn own() -> Duration {
     since_zero(ClockId::ProcessCPUTime)
@@ -27,7 +29,8 @@ pub(crate) fn of_processes(pids: &[u32]) -> Result<Duration, String> {
 }
 
 fn of_process(pid: u32) -> Result<Duration, String> {
-    let path = format!("/proc/{pid}/stat");
+    let folder = proc_folder().map_err(|error| error.to_string())?;
+    let path = format!("{}/{pid}/stat", folder.display());
     let stat = std::fs::read_to_string(&path).map_err(|error| format!("cannot read {path}: {error}"))?;
     ticks(&stat)
         .map(|ticks| Duration::from_millis(ticks * 10))
@@ -67,7 +70,9 @@ pub(crate) struct ThreadTotals {
 impl Threads {
     /// `None` if there are no processes, or the kernel keeps no scheduler statistics.
     pub(crate) fn of(pids: &[u32]) -> Option<Threads> {
-        let folders = pids.iter().flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task"))).flatten();
+        let folder = proc_folder().ok()?;
+        let folders =
+            pids.iter().flat_map(|pid| std::fs::read_dir(folder.join(format!("{pid}/task")))).flatten();
         let threads = folders.flatten().filter_map(|entry| Some((entry.path(), of_thread(&entry.path())?)));
         Some(Threads(threads.collect())).filter(|threads| !threads.0.is_empty())
     }

@@ -2,6 +2,7 @@
 
 pub mod table;
 pub(crate) mod trace;
+mod helper_connection;
 pub mod tied;
 pub(crate) mod job;
 mod holding;

@@ -32,6 +32,9 @@ pub async fn run(args: ServerArgs) -> Result<(), Failure> {
     raise_open_files_limit();
     bramah_server::report_panics();
     log::start(&settings.log_level, log_format(&settings))?;
+    if let Some(warning) = crate::platform::NOT_FOR_PRODUCTION {
+        tracing::warn!("{warning}");
+    }
     for warning in settings.warnings.iter().chain(&settings.unreachable()) {
         tracing::warn!("{warning}");
     }
@@ -40,7 +43,7 @@ pub async fn run(args: ServerArgs) -> Result<(), Failure> {
     let mut signals = Signals::install()?;
     let stop_timeout = settings.stop_timeout;
     let mut options = settings.options.clone();
-    let limit = options.memory_limit.map(|limit| limit.min(memory_limit_of("/proc/self").unwrap_or(limit)));
+    let limit = options.memory_limit.map(|limit| limit.min(memory_limit_of(None).unwrap_or(limit)));
     crate::memory_limit::adapt_to(limit.unwrap_or(u64::MAX));
     let backups = settings.backups.clone();
     options.backups =

@@ -1,7 +1,6 @@
 //! Notifies the service manager that started this process (sd_notify(3)).
 
 use std::ffi::OsStr;
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
@@ -15,7 +14,7 @@ pub(super) fn tell(state: &str) {
 
 fn send(socket: &OsStr, state: &str) -> std::io::Result<()> {
     let address = match socket.as_bytes() {
-        [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
+        [b'@', name @ ..] => crate::platform::named_socket(name)?,
         _ => SocketAddr::from_pathname(socket)?,
     };
     UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address).map(drop)

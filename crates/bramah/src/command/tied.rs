@@ -1,21 +1,21 @@
-//! `bramah tied`: becomes a command that the kernel kills when the process that started it dies.
+//! `bramah tied`: becomes a command that Linux kills when the process that started it dies.
 
 use std::io::{BufRead, BufReader};
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use rustix::process::getppid;
+
+use super::helper_connection::connect_blocking;
 use crate::cli::TiedArgs;
 use crate::output::{Exit, Failure};
+use crate::platform::die_with_parent;
 
 /// Helpers have this variable at 0. Otherwise their allocator clears huge pages, which is a sixth of their CPU time.
 pub(crate) const EAGER_COMMIT: &str = "MIMALLOC_ARENA_EAGER_COMMIT";
 
 /// Runs the command, and returns only if that fails.
 pub fn run(args: &TiedArgs) -> Result<(), Failure> {
-    // The setting survives exec (prctl(2), PR_SET_PDEATHSIG), unless the command changes its user, as sudo
-    // does.
     exit_with_parent(args.parent)?;
     let [program, arguments @ ..] = args.command_line.as_slice() else {
         return Err(Failure::usage("the command is missing; give one after --"));
@@ -29,14 +29,13 @@ pub fn run(args: &TiedArgs) -> Result<(), Failure> {
 
 /// Blocks until the command may run, and returns its further variables. `None`: it will not run, and the parent says why.
 fn await_start(line: &str) -> Option<Vec<(String, String)>> {
-    let line = UnixStream::connect_addr(&SocketAddr::from_abstract_name(line).ok()?).ok()?;
+    let line = connect_blocking(line).ok()?;
     serde_json::from_str(&BufReader::new(line).lines().next()?.ok()?).ok()
 }
 
-/// From now on, the kernel kills this process when its parent dies.
+/// From now on, this process is killed when its parent dies.
 pub fn exit_with_parent(parent: u32) -> Result<(), Failure> {
-    use rustix::process::{Signal, getppid, set_parent_process_death_signal};
-    set_parent_process_death_signal(Some(Signal::KILL)).map_err(|error| {
+    die_with_parent().map_err(|error| {
         Failure::refused(format!("cannot make this process end with process {parent}: {error}"))
     })?;
     // The parent may have died before the line above.

@@ -10,9 +10,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_client::internal::close_when_silent;
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioIo;
-use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -88,9 +88,7 @@ const SILENT: Duration = Duration::from_secs(30);
 /// Lets the kernel notice an instance that has disappeared, so that its streams fail. HTTP/2's own PING could do this
 /// too, but gRPC servers close connections with more than one PING in five minutes (gRPC's *keepalive* document).
 pub(crate) fn detect_silence(tcp: &TcpStream) -> io::Result<()> {
-    let socket = SockRef::from(tcp);
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_AGAIN))?;
-    socket.set_tcp_user_timeout(Some(SILENT))
+    close_when_silent(tcp, PROBE_AFTER, PROBE_AGAIN, SILENT)
 }
 
 #[cfg(test)]
@@ -135,9 +133,10 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         detect_silence(&tcp).unwrap();
-        let socket = SockRef::from(&tcp);
+        let socket = socket2::SockRef::from(&tcp);
         assert!(socket.keepalive().unwrap());
         assert_eq!(socket.tcp_keepalive_time().unwrap(), PROBE_AFTER);
+        #[cfg(all(target_os = "linux", not(bramah_portable)))]
         assert_eq!(socket.tcp_user_timeout().unwrap(), Some(SILENT));
     }
 }

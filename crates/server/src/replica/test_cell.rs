@@ -1,6 +1,7 @@
 //! A complete cell for the tests of applications.
 
 use bramah_cell::{Member, ReplicaId, StartError, Tuning};
+use bramah_server_front::process::raise_low_default_of_open_files;
 use bramah_wire::transport::ReservedPorts;
 use tempfile::TempDir;
 
@@ -44,7 +45,8 @@ impl Drop for Replica {
 
 impl TestCell {
     /// Starts a cell with this many replicas. One replica starts fastest; three keep working if one is
-    /// [killed](TestCell::kill). The cell elects a leader automatically, and clients wait for it.
+    /// [killed](TestCell::kill). The cell elects a leader automatically, and clients wait for it. On systems other
+    /// than Linux, this raises the process's limit of open files.
     ///
     /// # Errors
     /// As for [`Server::start`]. Returns [`StartError::Config`] if there is no temporary folder or free port, or if
@@ -53,6 +55,7 @@ impl TestCell {
         if replicas == 0 {
             return Err(StartError::Config("a test cell needs at least one replica".into()));
         }
+        raise_low_default_of_open_files();
         let folder = tempfile::tempdir().map_err(|error| unusable("a temporary folder", &error))?;
         let ports = (0..replicas).map(|_| ReservedPorts::new(2)).collect::<Result<Vec<_>, _>>();
         let ports = ports.map_err(|error| unusable("free ports", &error))?;

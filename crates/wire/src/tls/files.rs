@@ -13,7 +13,7 @@ use super::file_error::TlsError;
 /// The list of all public authorities takes about 250 KiB.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
-/// Where Linux distributions keep the public authorities. The variable, which OpenSSL knows too, goes first.
+/// Where Linux and macOS keep the public authorities. The variable, which OpenSSL knows too, goes first.
 const SYSTEM_ROOTS: &[&str] = &[
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",

@@ -34,10 +34,19 @@ impl FileStamps {
 
 /// The time of the last change also tells of new permissions, and no program can set it. That of the last write does
 /// neither.
+#[cfg(unix)]
 fn stamp(path: &Path) -> Option<Stamp> {
     use std::os::unix::fs::MetadataExt;
     let file = std::fs::metadata(path).ok()?;
     Some((file.ctime(), file.ctime_nsec(), file.len(), file.ino()))
+}
+
+/// Windows tells only the time of the last write, and no inode.
+#[cfg(not(unix))]
+fn stamp(path: &Path) -> Option<Stamp> {
+    let file = std::fs::metadata(path).ok()?;
+    let written = file.modified().ok()?.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    Some((written.as_secs().cast_signed(), written.subsec_nanos().into(), file.len(), 0))
 }
 
 type Make<T> = Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use tokio::net::TcpSocket;
+use crate::platform::{PortClaim, claim_port};
 
 /// Below the kernel's ephemeral ports (from 32,768 by default), so that no outgoing connection takes the port of a
 /// replica that is down, even after the reservation has ended.
@@ -22,8 +22,7 @@ const MOST_KEPT: usize = 256;
 #[derive(Debug)]
 pub struct ReservedPorts {
     ports: Range<u16>,
-    /// Bound, but not listening.
-    sockets: Vec<TcpSocket>,
+    claims: Vec<PortClaim>,
 }
 
 impl ReservedPorts {
@@ -40,8 +39,8 @@ impl ReservedPorts {
             let offset = std::process::id().wrapping_mul(7_919).wrapping_add(tried);
             let first = (PORTS.start + offset % (PORTS.end - PORTS.start)) as u16;
             let ports = first..first.saturating_add(count);
-            match ports.clone().map(reserve).collect() {
-                Ok(sockets) => return Ok(Self { ports, sockets }),
+            match ports.clone().map(claim_port).collect() {
+                Ok(claims) => return Ok(Self { ports, claims }),
                 Err(refused) => error = refused,
             }
         }
@@ -63,21 +62,13 @@ impl ReservedPorts {
     /// Returns the ports, and keeps them reserved until this process has kept 256 newer ones.
     #[must_use]
     pub fn keep(self) -> Range<u16> {
-        static KEPT: Mutex<VecDeque<TcpSocket>> = Mutex::new(VecDeque::new());
+        static KEPT: Mutex<VecDeque<PortClaim>> = Mutex::new(VecDeque::new());
         let mut kept = KEPT.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.extend(self.sockets);
+        kept.extend(self.claims);
         let excess = kept.len().saturating_sub(MOST_KEPT);
         kept.drain(..excess);
         self.ports
     }
-}
-
-fn reserve(port: u16) -> io::Result<TcpSocket> {
-    let socket = TcpSocket::new_v4()?;
-    socket.bind(([127, 0, 0, 1], port).into())?;
-    // Set before the bind, this option would allow binding beside another reservation.
-    socket.set_reuseaddr(true)?;
-    Ok(socket)
 }
 
 #[cfg(test)]
@@ -91,7 +82,7 @@ mod tests {
         let (held, kept) = (ReservedPorts::new(2).unwrap(), ReservedPorts::new(3).unwrap().keep());
         assert_eq!((held.ports().len(), kept.len()), (2, 3));
         for port in held.ports().chain(kept) {
-            assert!(reserve(port).is_err());
+            assert!(claim_port(port).is_err());
             assert!(TcpStream::connect(("127.0.0.1", port)).is_err());
             TcpListener::bind(("127.0.0.1", port)).expect("a replica can listen");
         }

@@ -41,9 +41,7 @@ pub(super) fn measure(settings: &Settings) -> DiskFacts {
     let snapshots = sizes(&settings.data.join("snapshots"));
     DiskFacts {
         folder: folder(settings),
-        file_system: rustix::fs::statfs(&existing)
-            .map(|found| found.f_type as u64 & 0xffff_ffff)
-            .map_err(io::Error::from),
+        file_system: crate::platform::file_system_type(&existing),
         free_bytes: statistics.map(|found| found.f_bavail.saturating_mul(found.f_frsize)),
         used_bytes: sizes(&settings.data.join("log")).iter().chain(&snapshots).sum(),
         snapshot_bytes: snapshots.into_iter().max().unwrap_or(0),
@@ -68,6 +66,7 @@ impl DiskFacts {
         let unknown = |check, error: &io::Error| {
             let advice = match error.kind() {
                 io::ErrorKind::StorageFull => "free some space",
+                io::ErrorKind::Unsupported => "",
                 _ => "run the check as the user that runs the replica",
             };
             Finding::warn(check, format!("could not be determined: {error}"), advice)

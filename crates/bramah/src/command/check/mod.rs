@@ -189,6 +189,7 @@ fn of_settings(settings: &Settings) -> Vec<Finding> {
     if findings.is_empty() {
         findings.push(Finding::pass("settings", "complete and consistent"));
     }
+    findings.extend(crate::platform::NOT_FOR_PRODUCTION.map(|warning| Finding::warn("system", warning, "")));
     let addresses = (&settings.clients_listen, &settings.peers_listen);
     match settings.options.check_plain_text(addresses.0, addresses.1) {
         Ok(open) => findings.extend(

@@ -4,8 +4,11 @@ use std::fs::read_to_string;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use rustix::process::{Resource, getrlimit};
+
 use super::finding::Finding;
 use crate::command::status::bytes;
+use crate::platform::proc_folder;
 use crate::settings::Settings;
 
 /// File descriptors for everything but clients: files, the other replicas, DNS.
@@ -25,7 +28,7 @@ pub(super) struct Limits {
 /// a replica from starting.
 pub(super) fn user_of(folder: &Path) -> Option<u32> {
     let lock = std::fs::metadata(folder.join("lock")).ok()?;
-    holder(&read_to_string("/proc/locks").ok()?, lock.ino())
+    holder(&read_to_string(proc_folder().ok()?.join("locks")).ok()?, lock.ino())
 }
 
 /// The holder of a lock by flock(2) in the text of `/proc/locks` (proc(5)).
@@ -40,11 +43,13 @@ fn holder(locks: &str, inode: u64) -> Option<u32> {
 
 /// The limits of a process, or of this one.
 pub(super) fn limits(process: Option<u32>) -> Limits {
-    let folder = process.map_or_else(|| "/proc/self".to_owned(), |process| format!("/proc/{process}"));
-    let read = |name: &str| read_to_string(format!("{folder}/{name}")).unwrap_or_default();
-    let limits = read("limits");
+    let Ok(folder) = proc_folder() else {
+        return Limits { open_files: getrlimit(Resource::Nofile).current, memory_bytes: None };
+    };
+    let name = process.map_or_else(|| "self".to_owned(), |process| process.to_string());
+    let limits = read_to_string(folder.join(name).join("limits")).unwrap_or_default();
     let memory =
-        [bramah_server::internal::memory_limit_of(&folder), soft_limit(&limits, "Max address space")];
+        [bramah_server::internal::memory_limit_of(process), soft_limit(&limits, "Max address space")];
     Limits {
         open_files: soft_limit(&limits, "Max open files"),
         memory_bytes: memory.into_iter().flatten().min(),

@@ -10,8 +10,9 @@ use tokio::net::UnixStream;
 use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::time::timeout;
 
-use super::connection::HelperListener;
-use super::processes::{descendants_beside, end_of, has_children, send_signal};
+use crate::command::helper_connection::HelperListener;
+use crate::platform::children::{end_of, has_children, send_signal};
+use crate::platform::{descendants_beside, spawn_as_inherited};
 
 /// How long a helper that is not needed may take to end.
 const END_LIMIT: Duration = Duration::from_secs(1);
@@ -26,7 +27,7 @@ impl Launch {
     pub(super) fn spawn(listener: HelperListener, mut helper: Command) -> io::Result<Self> {
         // A shell that became this program by exec may have left children, and process 1 adopts all orphans.
         let may_have_others = has_children() || getpid().is_init();
-        Ok(Self { helper: crate::memory_limit::spawn_as_inherited(&mut helper)?, listener, may_have_others })
+        Ok(Self { helper: spawn_as_inherited(&mut helper)?, listener, may_have_others })
     }
 
     pub(super) fn helper(&self) -> Pid {

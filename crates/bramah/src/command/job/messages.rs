@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal};
 
 use super::signals::FORWARDED;
 
@@ -29,6 +29,8 @@ pub(super) enum Instruction {
 /// Messages from the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Report {
+    /// This process is about to become the command.
+    Starting(Pid),
     /// The command is being stopped, because no message extended its time.
     Overdue,
     /// The command has ended with this status of waitpid(2).
@@ -64,6 +66,7 @@ impl Instruction {
 impl fmt::Display for Report {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Starting(process) => write!(formatter, "starting {}", process.as_raw_pid()),
             Self::Overdue => write!(formatter, "overdue"),
             Self::Ended(status) => write!(formatter, "ended {status}"),
             Self::Foreign => write!(formatter, "foreign"),
@@ -76,6 +79,7 @@ impl Report {
         match line.split_once(' ') {
             None if line == "foreign" => Some(Self::Foreign),
             None => (line == "overdue").then_some(Self::Overdue),
+            Some(("starting", process)) => Pid::from_raw(process.parse().ok()?).map(Self::Starting),
             Some(("ended", status)) => status.parse().ok().map(Self::Ended),
             Some(_) => None,
         }
@@ -92,7 +96,13 @@ mod tests {
         for instruction in FORWARDED.map(Instruction::Pass).into_iter().chain(instructions) {
             assert_eq!(Instruction::parse(&instruction.to_string()), Some(instruction));
         }
-        for report in [Report::Overdue, Report::Ended(256), Report::Ended(9), Report::Foreign] {
+        for report in [
+            Report::Starting(Pid::INIT),
+            Report::Overdue,
+            Report::Ended(256),
+            Report::Ended(9),
+            Report::Foreign,
+        ] {
             assert_eq!(Report::parse(&report.to_string()), Some(report));
         }
         for line in ["", "stop now", "pass", "pass 9", "pass x", "held-until", "ended x"] {

@@ -7,12 +7,10 @@
 //! ```
 //!
 //! Four processes take part. The first one holds the lock. The [`supervisor`] ends the command when the first
-//! process asks for it, dies, or is paused for too long. If the supervisor is killed, the kernel kills the
+//! process asks for it, dies, or is paused for too long. If the supervisor is killed, Linux kills the
 //! command, and the first process kills the rest. The last process reports who else received a signal
 //! ([`received_signals`]). All of them can be [launched](Launch) while the first one still waits for its lock.
 
-mod connection;
-mod processes;
 mod signals;
 mod messages;
 mod launch;
@@ -22,22 +20,23 @@ mod supervisor;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::pin::pin;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use bramah_client::Client;
-use rustix::process::{Pid, Signal, getpid, set_child_subreaper};
+use rustix::process::{Pid, Signal, getpid};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-use self::connection::HelperListener;
 use self::messages::{Instruction, Report, Start};
-use self::processes::{Child, descendants_beside, ended_child, kill_child, send_signal};
+use crate::command::helper_connection::HelperListener;
 use crate::command::tied::EAGER_COMMIT;
 use crate::output::{Exit, Failure};
+use crate::platform::children::{Child, ended_child, kill_child, send_signal};
+use crate::platform::{adopt_orphans, descendants_beside, follow_command, own_executable};
 
 pub(crate) use self::launch::Launch;
 pub(crate) use self::received_signals::listen;
@@ -107,7 +106,7 @@ impl Job<'_> {
         // Process 1 becomes the parent of all orphans, and must collect their exit status.
         let mut children = signal(SignalKind::child()).map_err(broken)?;
         if !self.is_reaction {
-            set_child_subreaper(Some(getpid())).map_err(|error| broken(error.into()))?;
+            adopt_orphans().map_err(broken)?;
         }
         let launch = launch.and_then(Launch::if_alive).map_or_else(|| self.launch(), Ok).map_err(broken)?;
         let (supervisor, others) = (launch.helper(), launch.others());
@@ -125,6 +124,7 @@ impl Job<'_> {
         let mut lost = pin!(lost);
         let mut first = pin!(first);
         let (mut status, mut why, mut is_told) = (None, None, false);
+        let mut command = None;
         let mut latest = Duration::MAX;
         loop {
             let (until, next) = self.held_until(session, latest);
@@ -133,7 +133,9 @@ impl Job<'_> {
             }
             tokio::select! {
                 report = reports.next_line() => match report.ok().flatten().as_deref().map(Report::parse) {
+                    Some(Some(Report::Starting(process))) => command = Some(process),
                     Some(Some(Report::Ended(raw))) => {
+                        command = None;
                         status = Some(ExitStatus::from_raw(raw));
                         // Processes that the command left behind may take their time.
                         if !std::mem::replace(&mut is_told, true) {
@@ -173,6 +175,9 @@ impl Job<'_> {
         if !self.is_reaction {
             // It is exiting. Once it is gone, there is usually no child left, and so nothing to look for.
             kill_child(supervisor, &mut children).await;
+            if let Some(command) = command {
+                follow_command(command);
+            }
             kill_all_but(&others).await;
         }
         match (why, status) {
@@ -233,7 +238,7 @@ async fn send(instructions: &mut tokio::net::unix::OwnedWriteHalf, instruction: 
     let _ = instructions.write_all(format!("{instruction}\n").as_bytes()).await;
 }
 
-/// Ends the processes of a command whose supervisor is gone, after which this process became their parent.
+/// Ends the processes of a command whose supervisor is gone.
 /// Processes of other users cannot be killed, and must end by themselves.
 async fn kill_all_but(others: &[Pid]) {
     loop {
@@ -245,14 +250,6 @@ async fn kill_all_but(others: &[Pid]) {
         }
         sleep(KILL_AGAIN).await;
     }
-}
-
-/// The executable of this program, even if the file was renamed; without /proc, the name with which it was
-/// started.
-fn own_executable() -> PathBuf {
-    let link = Path::new("/proc/self/exe");
-    let name = || std::env::args_os().next().map(PathBuf::from);
-    if link.exists() { link.to_owned() } else { name().unwrap_or_else(|| "bramah".into()) }
 }
 
 /// Refuses a command that cannot be run, before anything is acquired or registered for it.

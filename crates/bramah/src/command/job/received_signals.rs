@@ -17,11 +17,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::own_executable;
 use super::signals::{ENDING, FORWARDED, Signals, bit};
 use crate::cli::ListenArgs;
 use crate::command::tied::exit_with_parent;
 use crate::output::Failure;
+use crate::platform::own_executable;
 
 /// After this time, the runtime has recorded the signals that the kernel delivered before.
 const DELIVERY_DELAY: Duration = Duration::from_millis(1);

@@ -2,11 +2,11 @@
 
 use std::task::{Context, Poll, Waker};
 
-use rustix::process::{Signal, getpid};
+use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind, signal};
 
-use super::processes::Process;
 use crate::output::Failure;
+use crate::platform::{is_in_foreground, not_ignored};
 
 /// Signals that the command gets when this process receives them.
 pub(super) const FORWARDED: [Signal; 6] =
@@ -29,8 +29,7 @@ impl Signals {
     /// If signals cannot be handled.
     pub(crate) fn install() -> Result<Self, Failure> {
         // The command ignores the same signals that `nohup` or a shell made this process ignore.
-        let ignored = ignored();
-        let heard = FORWARDED.into_iter().filter(|signal| ignored & bit(*signal) == 0);
+        let heard = not_ignored(&FORWARDED).into_iter();
         let stream =
             |wanted: Signal| signal(SignalKind::from_raw(wanted.as_raw())).map(|stream| (wanted, stream));
         let streams: std::io::Result<Vec<_>> = heard.map(stream).collect();
@@ -63,7 +62,7 @@ impl Signals {
     pub(super) fn interrupted_at_terminal(&mut self) -> bool {
         // The command may have ended by the signal before this process took it from the queue.
         self.interrupted |= self.drain() & bit(Signal::INT) != 0;
-        self.interrupted && Process::find(getpid()).is_some_and(|own| own.group == own.foreground)
+        self.interrupted && is_in_foreground()
     }
 
     /// A mask of the signals that were received and not taken.
@@ -99,14 +98,7 @@ pub(super) fn bit(signal: Signal) -> u64 {
     1 << (signal.as_raw() - 1)
 }
 
-/// Whether this process ignores a signal because the process that started it wanted that; `false` without
-/// /proc.
+/// Whether this process ignores a signal because the process that started it wanted that.
 pub(crate) fn is_ignored(signal: Signal) -> bool {
-    ignored() & bit(signal) != 0
-}
-
-fn ignored() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+    not_ignored(&[signal]).is_empty()
 }

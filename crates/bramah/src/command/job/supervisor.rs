@@ -12,24 +12,24 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, getpid, set_child_subreaper, setpgid};
+use rustix::process::{Pid, Signal, setpgid};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::connection::{HelperListener, connect};
 use super::launch::Launch;
 use super::messages::{Instruction, Report, Start};
-use super::own_executable;
-use super::processes::{
-    Child, Process, descendants, descendants_in_group_of, ended_child, is_child, kill_child, send_signal,
-};
 use super::received_signals::{GroupListener, ReceivedSignals, new_signals};
 use super::signals::{ENDING, Signals, bit};
 use crate::cli::SuperviseArgs;
+use crate::command::helper_connection::{HelperListener, connect};
 use crate::output::Failure;
+use crate::platform::children::{Child, ended_child, is_child, kill_child, send_signal};
+use crate::platform::{
+    adopt_orphans, descendants_beside, end_of_an_orphan, follow_command, group_of, own_executable,
+};
 
 /// A program that signals many processes one by one, such as systemd, has signalled all of them after this
 /// time.
@@ -43,10 +43,12 @@ pub(crate) async fn run(args: &SuperviseArgs) -> Result<(), Failure> {
     let broken = |error: std::io::Error| Failure::refused(format!("cannot supervise a command: {error}"));
     let mut signals = Signals::install()?;
     let mut children = signal(SignalKind::child()).map_err(broken)?;
-    set_child_subreaper(Some(getpid())).map_err(|error| broken(error.into()))?;
+    adopt_orphans().map_err(broken)?;
     let (instructions, mut holder) = match connect(&args.line) {
         // The holder has not got its lock, and says so itself.
-        Err(error) if error.kind() == ErrorKind::ConnectionRefused => return Ok(()),
+        Err(error) if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound) => {
+            return Ok(());
+        }
         line => line.map_err(broken)?.into_split(),
     };
     let mut instructions = BufReader::new(instructions).lines();
@@ -71,6 +73,9 @@ pub(crate) async fn run(args: &SuperviseArgs) -> Result<(), Failure> {
     }
     let launch = early.if_alive().map_or_else(|| launch(&args.command_line), Ok).map_err(broken)?;
     let command = launch.helper();
+    follow_command(command);
+    // The holder must be able to find the command if this process is killed.
+    let _ = holder.write_all(format!("{}\n", Report::Starting(command)).as_bytes()).await;
     // After this, signals to the old group do not reach this process, not even SIGSTOP and SIGKILL.
     setpgid(None, None).map_err(|error| broken(error.into()))?;
     launch.start(&environment, &mut children).await.map_err(broken)?;
@@ -97,6 +102,28 @@ fn launch(command_line: &[OsString]) -> std::io::Result<Launch> {
 
 fn has_terminal() -> bool {
     std::fs::File::open("/dev/tty").is_ok()
+}
+
+/// All descendants that have not ended.
+fn descendants() -> Vec<Pid> {
+    descendants_beside(&[])
+}
+
+/// Those descendants that are in the process group of `process`.
+fn descendants_in_group_of(process: Pid) -> Vec<Pid> {
+    match group_of(process) {
+        Some(group) => descendants().into_iter().filter(|other| group_of(*other) == Some(group)).collect(),
+        None => vec![process],
+    }
+}
+
+/// Waits until the command may have ended, or after that one of the processes that it left behind.
+async fn next_end(children: &mut tokio::signal::unix::Signal, command_has_ended: bool) {
+    if command_has_ended {
+        end_of_an_orphan(children).await;
+    } else {
+        children.recv().await;
+    }
 }
 
 struct Supervisor<'a> {
@@ -171,7 +198,7 @@ impl<'a> Supervisor<'a> {
             tokio::select! {
                 // A longer lease may have been reported while a signal was being passed on.
                 biased;
-                _ = children.recv() => {}
+                () = next_end(children, self.has_ended) => {}
                 instruction = instructions.next_line(), if is_held => match instruction {
                     Ok(Some(line)) => self.handle(&line).await,
                     _ => {
@@ -204,8 +231,9 @@ impl<'a> Supervisor<'a> {
                     }
                 }
                 Child::Ended(pid, _) => self.is_alone |= pid == self.group.process,
-                Child::None => return true,
-                Child::AllRunning => break,
+                // Where orphans are not adopted, some may outlive the last child.
+                Child::None if descendants().is_empty() => return true,
+                Child::None | Child::AllRunning => break,
             }
         }
         if self.has_ended && self.is_alone {
@@ -280,8 +308,8 @@ impl<'a> Supervisor<'a> {
 
     /// Whether the command is still in the group whose signals are recorded.
     fn is_in_group(&self) -> bool {
-        match (Process::find(self.command), Process::find(self.group.process)) {
-            (Some(command), Some(noting)) => command.group == noting.group,
+        match (group_of(self.command), group_of(self.group.process)) {
+            (Some(command), Some(noting)) => command == noting,
             _ => has_terminal(),
         }
     }

@@ -7,6 +7,7 @@
 
 #[cfg(feature = "simulation")]
 pub mod simulated;
+mod platform;
 mod reclaim;
 mod real;
 

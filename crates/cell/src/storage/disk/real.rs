@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread::{self, Thread};
 use std::time::Instant;
 
-use super::{Access, Disk, DiskFile, Lock, Place, Turn, Wake, Worker, reclaim};
+use super::{Access, Disk, DiskFile, Lock, Place, Turn, Wake, Worker, platform, reclaim};
 
 /// How much is written at once when a file is filled with zeros.
 const ZEROS: &[u8] = &[0; 256 << 10];
@@ -99,7 +99,10 @@ impl Disk for RealDisk {
 
     fn place(&self, path: &Path) -> Option<Place> {
         let found = std::fs::metadata(path).ok()?;
-        Some(Place { mount: mount_id(path).unwrap_or(found.dev()), directory: (found.dev(), found.ino()) })
+        Some(Place {
+            mount: platform::mount_id(path).unwrap_or(found.dev()),
+            directory: (found.dev(), found.ino()),
+        })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
@@ -122,19 +125,6 @@ impl Disk for RealDisk {
     fn blocks(&self) -> bool {
         true
     }
-}
-
-/// Unlike the device, this also tells a bind mount from the folder below it.
-#[cfg(target_os = "linux")]
-fn mount_id(path: &Path) -> Option<u64> {
-    use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
-    let found = statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
-    (found.stx_mask & StatxFlags::MNT_ID.bits() != 0).then_some(found.stx_mnt_id)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn mount_id(_: &Path) -> Option<u64> {
-    None
 }
 
 /// The part of `rights` that the group has in the folder that contains `path`.
@@ -187,15 +177,6 @@ impl RealFile {
     fn file(&self) -> &File {
         self.0.as_ref().expect("only dropping takes the file")
     }
-
-    /// Reserves adjacent blocks as *unwritten* ones. Returns false if the file system cannot do that.
-    fn reserve(&self, from: u64, to: u64) -> io::Result<bool> {
-        match rustix::fs::fallocate(self.file(), rustix::fs::FallocateFlags::empty(), from, to - from) {
-            Ok(()) => Ok(true),
-            Err(rustix::io::Errno::OPNOTSUPP) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
-    }
 }
 
 impl Drop for RealFile {
@@ -222,7 +203,7 @@ impl DiskFile for RealFile {
     }
 
     fn fill_with_zeros(&self, from: u64, to: u64) -> io::Result<()> {
-        self.reserve(from, to)?;
+        platform::reserve(self.file(), from, to)?;
         let mut offset = from;
         while offset < to {
             let length = (to - offset).min(ZEROS.len() as u64);
@@ -233,19 +214,15 @@ impl DiskFile for RealFile {
     }
 
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
-        if self.reserve(from, to)? { Ok(()) } else { self.fill_with_zeros(from, to) }
+        if platform::reserve(self.file(), from, to)? { Ok(()) } else { self.fill_with_zeros(from, to) }
     }
 
     fn sync_data(&self) -> io::Result<()> {
         self.file().sync_data()
     }
 
-    #[cfg(target_os = "linux")]
     fn evict(&self, from: u64, to: u64) {
-        // Without a length, the advice would cover the rest of the file.
-        if let length @ Some(_) = std::num::NonZero::new(to.saturating_sub(from)) {
-            let _ = rustix::fs::fadvise(self.file(), from, length, rustix::fs::Advice::DontNeed);
-        }
+        platform::evict(self.file(), from, to);
     }
 }
 

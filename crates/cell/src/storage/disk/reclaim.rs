@@ -4,9 +4,8 @@
 //! that discards blocks, and delays the syncs of other files. Any thread may hold the last handle of a snapshot or a log
 //! segment, even the consensus thread.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::sync::LazyLock;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -44,7 +43,7 @@ pub(super) fn close(file: File) {
 fn truncate(file: &File) -> io::Result<()> {
     file.try_lock()?;
     // The handle may be read-only.
-    let writable = OpenOptions::new().write(true).open(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
+    let writable = super::platform::reopen_for_writing(file)?;
     for step in (0..file.metadata()?.len().div_ceil(STEP_BYTES)).rev() {
         let began = Instant::now();
         writable.set_len(step * STEP_BYTES)?;
@@ -54,7 +53,7 @@ fn truncate(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(all(test, target_os = "linux", not(bramah_portable)))]
 mod tests {
     use std::time::Duration;
 

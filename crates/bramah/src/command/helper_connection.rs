@@ -1,13 +1,14 @@
-//! The connection between a process and a helper of its command: a socket with an abstract name,
+//! The connection between a process and a helper of its command: a socket with a random name,
 //! because the command uses the standard streams.
 
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixListener as Listener, UnixStream as Line};
+use std::os::unix::net::{UnixListener as Listener, UnixStream as Line};
 use std::time::Duration;
 
 use rustix::process::Pid;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
+
+use crate::platform::named_socket;
 
 /// How long a helper may take to start.
 const START: Duration = Duration::from_secs(60);
@@ -21,7 +22,7 @@ pub(super) struct HelperListener {
 impl HelperListener {
     pub(super) fn begin() -> std::io::Result<Self> {
         let name = format!("bramah-{}-{:032x}", std::process::id(), rand::random::<u128>());
-        let listener = Listener::bind_addr(&SocketAddr::from_abstract_name(&name)?)?;
+        let listener = Listener::bind_addr(&named_socket(name.as_bytes())?)?;
         listener.set_nonblocking(true)?;
         Ok(Self { name, listener: UnixListener::from_std(listener)? })
     }
@@ -41,9 +42,31 @@ impl HelperListener {
     }
 }
 
+impl Drop for HelperListener {
+    fn drop(&mut self) {
+        remove_file(&self.name);
+    }
+}
+
+/// Removes the file of a socket, on a system where it has one. Both sides do this, because either may be killed.
+fn remove_file(name: &str) {
+    if let Ok(address) = named_socket(name.as_bytes())
+        && let Some(file) = address.as_pathname()
+    {
+        let _ = std::fs::remove_file(file);
+    }
+}
+
+/// Connects to the waiting process, for a helper without a runtime.
+pub(super) fn connect_blocking(name: &str) -> std::io::Result<Line> {
+    let line = Line::connect_addr(&named_socket(name.as_bytes())?)?;
+    remove_file(name);
+    Ok(line)
+}
+
 /// Connects to the waiting process.
 pub(super) fn connect(name: &str) -> std::io::Result<UnixStream> {
-    let line = Line::connect_addr(&SocketAddr::from_abstract_name(name)?)?;
+    let line = connect_blocking(name)?;
     line.set_nonblocking(true)?;
     UnixStream::from_std(line)
 }

@@ -1,70 +1,46 @@
-//! The processes that this process has started, and their descendants.
+//! Finds everything that this process has started.
 //!
 //! As a subreaper (prctl(2), PR_SET_CHILD_SUBREAPER), this process becomes the parent of all orphans among
 //! its descendants, whatever session or group they are in. So when it has no children any more, nothing is
 //! left.
 
 use std::collections::HashMap;
+use std::io;
 
-use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, getpid, kill_process, wait, waitid,
-};
+use rustix::process::{Pid, getpid, set_child_subreaper};
+use tokio::signal::unix::Signal;
+
+use crate::platform::children::{has_children, is_child};
 
 /// The largest process id in Linux.
 const MOST_PROCESSES: i32 = 1 << 22;
 
-/// The result of looking for a child that has ended.
-pub(super) enum Child {
-    Ended(Pid, WaitStatus),
-    AllRunning,
-    None,
+/// From now on, a descendant whose parent ends becomes a child of this process.
+pub(crate) fn adopt_orphans() -> io::Result<()> {
+    Ok(set_child_subreaper(Some(getpid()))?)
 }
 
-/// Collects the exit status of one child.
-pub(super) fn ended_child() -> Child {
-    loop {
-        match wait(WaitOptions::NOHANG) {
-            Ok(Some((pid, status))) => return Child::Ended(pid, status),
-            Ok(None) => return Child::AllRunning,
-            Err(rustix::io::Errno::INTR) => {}
-            Err(_) => return Child::None,
-        }
-    }
+/// A subreaper finds the processes of a command without knowing its id.
+pub(crate) fn follow_command(_: Pid) {}
+
+/// Waits until a process that a command has left behind may have ended.
+pub(crate) async fn end_of_an_orphan(children: &mut Signal) {
+    children.recv().await;
 }
 
-/// Waits until a child has ended.
-pub(super) async fn end_of(child: Pid, children: &mut tokio::signal::unix::Signal) {
-    loop {
-        match ended_child() {
-            Child::Ended(ended, _) if ended == child => return,
-            Child::Ended(..) => {}
-            Child::None => return,
-            Child::AllRunning => drop(children.recv().await),
-        }
-    }
+/// The process group of a process, if it is known.
+pub(crate) fn group_of(process: Pid) -> Option<i32> {
+    Process::find(process).map(|process| process.group)
 }
 
-/// Kills a child and collects it, unless that has been done.
-pub(super) async fn kill_child(child: Pid, children: &mut tokio::signal::unix::Signal) {
-    if is_child(child) && send_signal(child, Signal::KILL) {
-        end_of(child, children).await;
-    }
+/// Whether this process is in the foreground of a terminal.
+pub(crate) fn is_in_foreground() -> bool {
+    Process::find(getpid()).is_some_and(|own| own.group == own.foreground)
 }
 
-/// Sends a signal. Processes that have ended are ignored. Returns `false` if the process belongs to another
-/// user.
-pub(super) fn send_signal(process: Pid, signal: Signal) -> bool {
-    kill_process(process, signal) != Err(rustix::io::Errno::PERM)
-}
-
-/// All descendants that have not ended. Without /proc, only the children are found: when they end, this
-/// process becomes the parent of theirs.
-pub(super) fn descendants() -> Vec<Pid> {
-    descendants_beside(&[])
-}
-
-/// The same without `others` and their descendants.
-pub(super) fn descendants_beside(others: &[Pid]) -> Vec<Pid> {
+/// All descendants that have not ended, without `others` and theirs. Without /proc, only the children are found: when they
+/// end, this process becomes the parent of theirs.
+pub(crate) fn descendants_beside(others: &[Pid]) -> Vec<Pid> {
     // Reading /proc takes long on a host with many processes.
     if !has_children() {
         return Vec::new();
@@ -84,18 +60,18 @@ pub(super) fn descendants_beside(others: &[Pid]) -> Vec<Pid> {
 }
 
 /// A process as /proc shows it.
-pub(super) struct Process {
+struct Process {
     parent: i32,
     /// 0: it was created outside the namespace of this process.
-    pub(super) group: i32,
+    group: i32,
     /// The process group in the foreground of its terminal; less than 0: it has no terminal.
-    pub(super) foreground: i32,
+    foreground: i32,
 }
 
 impl Process {
     /// `None`: the process has ended, there is no /proc, or /proc shows other processes, as in a container
     /// with that of the host.
-    pub(super) fn find(process: Pid) -> Option<Self> {
+    fn find(process: Pid) -> Option<Self> {
         let own = std::fs::read_link("/proc/self").ok()?;
         (own.to_str() == Some(&std::process::id().to_string())).then(|| Self::read(process)).flatten()
     }
@@ -107,15 +83,6 @@ impl Process {
         let (parent, group, _session, _terminal) =
             (fields.next()?.ok()?, fields.next()?.ok()?, fields.next()?, fields.next()?);
         Some(Self { parent, group, foreground: fields.next()?.ok()? })
-    }
-}
-
-/// Those descendants that are in the process group of `process`.
-pub(super) fn descendants_in_group_of(process: Pid) -> Vec<Pid> {
-    let group_of = |process| Process::find(process).map(|process| process.group);
-    match group_of(process) {
-        Some(group) => descendants().into_iter().filter(|other| group_of(*other) == Some(group)).collect(),
-        None => vec![process],
     }
 }
 
@@ -139,18 +106,6 @@ fn own_children() -> Vec<Pid> {
     (1..=MOST_PROCESSES).filter_map(Pid::from_raw).filter(|pid| is_child(*pid)).collect()
 }
 
-pub(super) fn is_child(process: Pid) -> bool {
-    has_child(WaitId::Pid(process))
-}
-
-pub(super) fn has_children() -> bool {
-    has_child(WaitId::All)
-}
-
-fn has_child(which: WaitId<'_>) -> bool {
-    waitid(which, WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT).is_ok()
-}
-
 #[cfg(test)]
 mod tests {
     use std::process::{Command, Stdio};
@@ -170,10 +125,10 @@ mod tests {
         let child = Pid::from_raw(shell.id() as i32).expect("not 0");
         let children = own_children();
         assert!(children.contains(&child) && !children.contains(&grandchild));
-        let all = descendants();
+        let all = descendants_beside(&[]);
         assert!(all.contains(&child) && all.contains(&grandchild) && !all.contains(&getpid()));
         drop(shell.stdin.take());
         shell.wait().expect("it is our child");
-        assert!(!descendants().contains(&child));
+        assert!(!descendants_beside(&[]).contains(&child));
     }
 }

@@ -1,0 +1,5 @@
+//! What the other crates of Bramah need from this one. **It is unstable:** any release may change or remove any of it.
+
+#[cfg(feature = "discovery")]
+pub use crate::platform::close_when_silent;
+pub use crate::platform::uptime;
