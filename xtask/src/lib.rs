@@ -44,14 +44,17 @@ use lexopt::Arg::{Long, Short, Value};
 const USAGE: &str = "\
 Usage: cargo xtask COMMAND [OPTIONS]
 
-  test                 the quick checks: format, lints, type checks, and the fast tests of every part
-                         --slow   instead the other checks of CI: slow tests, more real faults, storms, a browser, and the Go and Python tests
-                         --full   both, and all seeds that once failed, each feature of the client, the clients in every condition and
-                                  their installation, `dependent`, and wider searches
+  test                 the basic tests, which need only Rust and a C compiler, and share the build of the README's demo
+                         --quick  the checks before a commit: format, lints, type checks, and the fast tests of every part
+                         --quick --skip-basic  these without the basic tests
+                         --slow   the other checks of CI: slow tests, more real faults, storms, a browser, and the Go and Python tests
+                         --full   all tiers, and all seeds that once failed, each feature of the client, the clients in every condition
+                                  and their installation, `dependent`, `portable`, and wider searches
   test CRATE [FILTER]  build and run only the tests of one crate, quick and slow, whose names contain FILTER
                          CRATE is a folder in crates/, or xtask; CRATE/lib, CRATE/it or CRATE/doc is only that kind of test
                          --full   with wider searches
                          -- ARGUMENTS  for the test programs, such as --nocapture
+  portable             type-check for macOS and Windows, and run the demo, `dev` and `lock` on the modules that they use
   tidy                 check rules of this repository that no compiler knows
   docs                 update the figures of the manual, check its links, and build it into target/book with `mdbook`
   monitoring           check alerts and the example configuration with the `promtool` of Prometheus, if it is installed
@@ -179,6 +182,7 @@ pub fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     };
     match command.to_str() {
         Some("test") => test::run(arguments),
+        Some("portable") => test::run_portable(arguments),
         Some("tidy") => tidy::run(arguments),
         Some("docs") => book::run(arguments),
         Some("monitoring") => monitoring::run(arguments),

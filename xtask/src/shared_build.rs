@@ -1,4 +1,4 @@
-//! The build that all test commands share. It lints what it compiles.
+//! The build that all test commands but the basic tier share. It lints what it compiles.
 //!
 //! Cargo gives a dependency the features that the selected packages ask for, so each selection would compile its own
 //! copies. Every command therefore also selects the package [`FEATURES`], which asks for all that any crate uses.
@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::processes::Process;
 use crate::workspace::{self, BUILD_LIMIT};
 
-const FEATURES: &str = "bramah-features";
+pub(crate) const FEATURES: &str = "bramah-features";
 
 /// The compiler for the crates of the workspace.
 const COMPILER: &str = "xtask/compile-and-lint.sh";
@@ -112,22 +112,23 @@ pub(crate) fn program(root: &Path, package: &str, name: &str) -> Result<PathBuf>
 
 /// What [`FEATURES`] lacks. Each of these would be compiled again for some selection of packages.
 pub(crate) fn missing_features(root: &Path) -> Result<Vec<String>> {
-    let tree = |selection: &[&str]| {
-        let mut cargo = workspace::cargo(root, &["tree", "--prefix=none", "--format={p} [{f}]"]);
-        let output = cargo.args(selection).output().context("cannot start cargo")?;
-        ensure!(
-            output.status.success(),
-            "cargo tree failed: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
-        Ok(String::from_utf8(output.stdout)?)
-    };
-    Ok(missing_in(&tree(&["--package", FEATURES])?, &tree(&["--workspace"])?))
+    Ok(missing_in(&tree(root, &["--package", FEATURES])?, &tree(root, &["--workspace"])?))
+}
+
+/// A line for each package that a selection needs, with its features.
+pub(crate) fn tree(root: &Path, selection: &[&str]) -> Result<String> {
+    let mut cargo = workspace::cargo(root, &["tree", "--prefix=none", "--format={p} [{f}]"]);
+    let output = cargo.args(selection).output().context("cannot start cargo")?;
+    ensure!(output.status.success(), "cargo tree failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// The distinct lines of a [`tree`].
+pub(crate) fn packages(tree: &str) -> BTreeSet<&str> {
+    tree.lines().map(|line| line.trim_end_matches(" (*)")).collect()
 }
 
 fn missing_in(own_tree: &str, whole_tree: &str) -> Vec<String> {
-    let packages =
-        |tree: &str| BTreeSet::from_iter(tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()));
     let (own, all) = (packages(own_tree), packages(whole_tree));
     // A crate of the workspace has its path in parentheses. Without features, it is always the same.
     let missing = all.difference(&own).filter(|line| !line.is_empty() && !line.ends_with(") []"));
@@ -142,7 +143,11 @@ fn missing_in(own_tree: &str, whole_tree: &str) -> Vec<String> {
 
 /// Runs `cargo build` or `cargo test --no-run` with these arguments, and prints each finding.
 pub(crate) fn build(root: &Path, arguments: &[&str]) -> Result<Build> {
-    let mut cargo = cargo(root, arguments)?;
+    run_build(cargo(root, arguments)?)
+}
+
+/// Runs a cargo command that builds something, also outside the shared build, and prints each finding.
+pub(crate) fn run_build(mut cargo: Command) -> Result<Build> {
     cargo.arg("--message-format=json");
     cargo.stdout(Stdio::piped());
     let process = Process::spawn(cargo)?;

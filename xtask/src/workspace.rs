@@ -34,7 +34,9 @@ pub fn cargo(root: &Path, arguments: &[&str]) -> Command {
         }
     }
     // The compiler is faster if its allocator asks for huge pages.
-    command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
+    if cfg!(target_os = "linux") {
+        command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
+    }
     command
 }
 

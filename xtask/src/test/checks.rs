@@ -1,4 +1,4 @@
-//! The steps of each tier, and the order in which they run.
+//! The steps of the quick and the slow tier, and the order in which they run.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock};
@@ -6,10 +6,10 @@ use std::thread;
 
 use anyhow::{Context, Result};
 
-use super::one_crate;
 use super::rust_tests::{self, REAL_FAULTS};
 use super::step::{Outcome, Step, stream};
 use super::tiers::{Tier, Tiers};
+use super::{basic, one_crate};
 use crate::processes::lock;
 use crate::shared_build::{self, Build, TestProgram, has_component};
 use crate::suite::condition::Condition;
@@ -54,7 +54,6 @@ struct Queues<'a> {
 /// What the steps after the build share.
 struct Built<'a> {
     root: &'a Path,
-    tiers: &'a [Tier],
     is_full: bool,
     /// The folder with the programs.
     binaries: PathBuf,
@@ -64,8 +63,17 @@ struct Built<'a> {
     rest: OnceLock<Option<Build>>,
 }
 
-/// Runs the checks of these tiers.
-pub(super) fn run(root: &Path, tiers: &[Tier], is_full: bool) -> Result<Vec<Step>> {
+/// Which checks to run.
+pub(super) struct Scope<'a> {
+    pub(super) tiers: &'a [Tier],
+    /// With wider searches.
+    pub(super) is_full: bool,
+    /// Without those quick tests that the basic tier runs as well.
+    pub(super) skips_basic: bool,
+}
+
+pub(super) fn run(root: &Path, scope: Scope<'_>) -> Result<Vec<Step>> {
+    let Scope { tiers, is_full, skips_basic } = scope;
     let (slow_tests, is_quick) = (Tiers::read(root)?, tiers.contains(&Tier::Quick));
     let mut build = None;
     let mut steps = thread::scope(|scope| {
@@ -79,7 +87,7 @@ pub(super) fn run(root: &Path, tiers: &[Tier], is_full: bool) -> Result<Vec<Step
     let Some(build) = build else { return Ok(steps) };
     let listed = build.programs.iter().map(|program| Ok((program.clone(), rust_tests::list(program, &[])?)));
     let (binaries, tests) = (workspace::target(root)?.join("debug"), listed.collect::<Result<_>>()?);
-    let built = Built { root, tiers, is_full, binaries, tests, rest: OnceLock::new() };
+    let built = Built { root, is_full, binaries, tests, rest: OnceLock::new() };
     if is_quick {
         steps.push(Step::run("clippy", || Ok(rust_tests::lints(root, &build))));
         let all = built
@@ -99,7 +107,11 @@ pub(super) fn run(root: &Path, tiers: &[Tier], is_full: bool) -> Result<Vec<Step
             .computing
             .extend(clients::LINTS.iter().map(|suite| built.client_step(suite, Condition::USUAL)));
     }
-    built.add_rust_tests(&slow_tests, &mut queues);
+    let is_wanted = |program: &str, test: &str| {
+        tiers.contains(&slow_tests.of(program, test))
+            && !(skips_basic && basic::has(&slow_tests, program, test))
+    };
+    built.add_rust_tests(is_wanted, &mut queues);
     if is_quick {
         built.add_quick(&mut queues);
     }
@@ -136,6 +148,7 @@ fn without_build(root: &Path) -> Vec<Step> {
         optional("helm", helm::problems, helm::NOT_INSTALLED),
         optional("book", book::problems, book::NOT_INSTALLED),
         problems("list of features", || shared_build::missing_features(root)),
+        problems("features of the demo", || basic::unshared(root)),
     ]
 }
 
@@ -153,14 +166,14 @@ impl Built<'_> {
         build.as_ref().context("the rest does not build (see above)")
     }
 
-    fn add_rust_tests<'a>(&'a self, slow_tests: &Tiers, queues: &mut Queues<'a>) {
+    fn add_rust_tests<'a>(&'a self, is_wanted: impl Fn(&str, &str) -> bool, queues: &mut Queues<'a>) {
         for (program, names) in &self.tests {
             let mut names = names.clone();
-            names.retain(|name| self.tiers.contains(&slow_tests.of(&program.name, name)));
+            names.retain(|name| is_wanted(&program.name, name));
             let mut take = |title: &str, beginning: &str| {
                 let taken = Vec::from_iter(names.extract_if(.., |name| name.starts_with(beginning)));
-                let is_wanted = !taken.is_empty();
-                is_wanted
+                let has_tests = !taken.is_empty();
+                has_tests
                     .then(|| pending(title, move || Ok(rust_tests::run(program, &taken, self.is_full, &[]))))
             };
             queues.real_time.splice(..0, take("faults", REAL_FAULTS));
@@ -210,6 +223,11 @@ impl Built<'_> {
             pending("shared build", move || {
                 self.rest()?;
                 Ok(Outcome::of_problems("shared build", one_crate::unshared(root)))
+            }),
+            pending("docs of the client", move || {
+                let mut cargo = workspace::cargo(root, &["doc", "--profile=quick", "--no-deps"]);
+                cargo.args(["--package=bramah-client", "--all-features"]);
+                Ok(rust_tests::findings(&shared_build::run_build(cargo)?))
             }),
             pending("licences", move || {
                 let arguments =

@@ -43,6 +43,14 @@ pub(super) fn run(program: &TestProgram, names: &[String], is_full: bool, select
     count(&program.name, command, is_serial)
 }
 
+/// Runs the tests whose names are wanted, of which there must be some.
+pub(super) fn run_those(program: &TestProgram, is_wanted: impl Fn(&str) -> bool) -> Result<Outcome> {
+    let mut names = list(program, &[])?;
+    names.retain(|name| is_wanted(name));
+    ensure!(!names.is_empty(), "{} has none of the tests that this step names", program.name);
+    Ok(run(program, &names, false, &[]))
+}
+
 /// Runs the doc tests of the selected packages.
 pub(super) fn doc_tests(root: &Path, packages: &[&str], arguments: &[String]) -> Result<Outcome> {
     let mut command = shared_build::cargo(root, &[&["test", "--doc", "--no-fail-fast"], packages].concat())?;
@@ -77,6 +85,11 @@ pub(super) fn lints(root: &Path, build: &Build) -> Outcome {
     if build.findings.is_empty() && !has_component(root, "clippy") {
         return Outcome::left_out("clippy", "not installed; `rustup component add clippy` installs it");
     }
+    findings(build)
+}
+
+/// A build passes if the compiler had nothing to say.
+pub(super) fn findings(build: &Build) -> Outcome {
     let headlines = build.findings.iter().map(|text| text.lines().take(2).collect::<Vec<_>>().join(" "));
     Outcome {
         passed: u64::from(build.findings.is_empty()),

@@ -6,16 +6,22 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::locks::{Running, lock_of, runs, soon};
-use crate::support::{BRAMAH, PATIENCE, ProcessCell, assert_fails, finish_within, run, stderr, stdout, wait};
+use crate::support::{
+    BRAMAH, IS_PORTABLE, PATIENCE, ProcessCell, assert_fails, finish_within, foreground, run, stderr, stdout,
+    wait,
+};
 use crate::terminal::Terminal;
 
 /// Starts a child, and a grandchild that makes a session of its own, and says who they are.
 const FAMILY: &str = "sleep 1000 & a=$!; setsid sh -c 'echo $$ > other; exec sleep 1000' & \
                       until test -s other; do sleep 0.01; done; b=$(cat other); rm other; echo family $$ $a $b; ";
 
-/// Prints which of the processes run.
+/// Prints which of the processes run. An orphan that has ended may wait a while until process 1 collects it.
 fn roll_call(family: &[String]) -> String {
-    format!("for p in {}; do kill -0 $p 2>/dev/null && echo $p runs; done; echo alone", family.join(" "))
+    format!(
+        "for p in {}; do grep -qs '^State:.[^ZX]' /proc/$p/status && echo $p runs; done; echo alone",
+        family.join(" ")
+    )
 }
 
 fn family_in(line: &str) -> Vec<String> {
@@ -124,7 +130,7 @@ fn nothing_is_left_of_a_command_whose_processes_are_killed() {
             0 => own.to_string(),
             _ => descendants(own)
                 .into_iter()
-                .find(|one| command_line(one).contains(&format!("exe {victim} ")))
+                .find(|one| command_line(one).contains(&format!(" {victim} --")))
                 .expect("it is there"),
         };
         tell(&victim, Signal::KILL);
@@ -145,8 +151,14 @@ fn nothing_is_left_of_a_command_whose_processes_are_killed() {
 #[test]
 fn what_a_command_leaves_ends_before_its_lock() {
     let cell = ProcessCell::start(1);
-    let leaves = format!("cd {}; {FAMILY}exit 3", cell.folder.path().display());
-    let output = cell.run(&["lock", "/l", "--", "sh", "-c", &leaves]);
+    // Only Linux finds an orphan that has left the group of the command.
+    let family = if IS_PORTABLE { FAMILY.replace("setsid ", "") } else { FAMILY.to_owned() };
+    let leaves = format!("cd {}; {family}exit 3", cell.folder.path().display());
+    // The command has a group of its own only without a terminal, and the tests may run at one.
+    let mut lock = foreground("setsid");
+    lock.args(["--wait", BRAMAH, "--addresses", &cell.layout.addresses(), "--timeout", "30s"]);
+    lock.args(["lock", "/l", "--", "sh", "-c", &leaves]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let output = finish_within(lock.spawn().expect("util-linux is there"), PATIENCE);
     assert_eq!(output.status.code(), Some(3), "{}", stderr(&output));
     let family = family_in(&stdout(&output));
     assert!(family.len() == 3 && !family.iter().any(|one| runs(one)), "{family:?}");
@@ -170,7 +182,7 @@ fn a_signal_reaches_the_command_once() {
     assert_eq!(holder.says(), "ready");
     let all = descendants(holder.0.id());
     // Whoever tells some processes of it by their names does not tell the command.
-    let supervisor = all.iter().find(|one| command_line(one).contains("exe supervise "));
+    let supervisor = all.iter().find(|one| command_line(one).contains(" supervise --"));
     tell(supervisor.expect("it is there"), Signal::USR1);
     holder.signal(Signal::USR1);
     assert_eq!(holder.says(), "USR1");
@@ -210,10 +222,7 @@ fn a_command_is_at_home_in_its_terminal() {
     let holder = process_that_holds(&cell, "/t");
     // As if Ctrl-Z came so soon after Ctrl-C that the process that records signals could not report it.
     let all = descendants(holder.parse().expect("a process id"));
-    tell(
-        all.iter().find(|one| command_line(one).contains("exe listen ")).expect("it is there"),
-        Signal::STOP,
-    );
+    tell(all.iter().find(|one| command_line(one).contains(" listen --")).expect("it is there"), Signal::STOP);
     terminal.types("\x03");
     let mut shown = terminal.shows("got INT");
     tell(&holder, Signal::USR2);
@@ -309,6 +318,9 @@ fn a_paused_holder_does_not_act_beside_the_next() {
 /// As process 1 of a container it takes note of the end of orphans; and it needs no /proc.
 #[test]
 fn a_command_runs_in_a_container() {
+    if IS_PORTABLE {
+        return crate::real::tool::left_out("only Linux has containers");
+    }
     if let Err(why) = crate::real::tool::tool("unshare", &["--pid", "--mount", "--fork", "true"]) {
         return crate::real::tool::left_out(&why);
     }
@@ -418,8 +430,16 @@ fn a_waiter_starts_its_supervisor_early_and_needs_it_only_with_the_lock() {
     assert_eq!(holder.says(), "up");
     let waiter = || {
         let waiter = Running::start(&cell, &["lock", "/l", "--", "sh", "-c", "echo $BRAMAH_LOCK"]);
-        soon(PATIENCE, "its helpers wait", || descendants(waiter.0.id()).len() == 3);
-        (descendants(waiter.0.id()), waiter)
+        let helpers = || {
+            let mut all = descendants(waiter.0.id());
+            all.retain(|one| {
+                [" supervise --", " tied --", " listen --"].iter().any(|it| command_line(one).contains(it))
+            });
+            all
+        };
+        let helpers = crate::support::look_until(helpers, |helpers| helpers.len() == 3);
+        assert_eq!(helpers.len(), 3, "its helpers wait");
+        (helpers, waiter)
     };
     let (helpers, mut gives_up) = waiter();
     gives_up.signal(Signal::TERM);
@@ -429,7 +449,7 @@ fn a_waiter_starts_its_supervisor_early_and_needs_it_only_with_the_lock() {
     tell(&helpers[0], Signal::KILL);
     soon(PATIENCE, "they end", || !helpers.iter().any(|one| runs(one)));
     let (helpers, mut last) = waiter();
-    let tied = || helpers.iter().find(|one| command_line(one).contains("exe tied "));
+    let tied = || helpers.iter().find(|one| command_line(one).contains(" tied --"));
     soon(PATIENCE, "it has its name", || tied().is_some());
     let tied = tied().expect("it waits");
     tell(tied, Signal::KILL);

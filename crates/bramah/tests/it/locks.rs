@@ -374,6 +374,9 @@ fn a_silent_first_address_does_not_take_all_the_time_of_a_lock() {
 
 #[test]
 fn the_holder_of_a_lock_does_without_huge_pages_but_not_its_command() {
+    if crate::support::IS_PORTABLE {
+        return crate::real::tool::left_out("only Linux has a setting for huge pages");
+    }
     let has = |process: &str, line: &str| {
         std::fs::read_to_string(format!("/proc/{process}/status")).unwrap().contains(line)
     };

@@ -1,6 +1,7 @@
 //! The real binary, from outside: its settings, its commands, its exit codes, and cells of real processes.
 
 mod acl;
+mod basic;
 mod check;
 mod commands;
 mod consul;
@@ -19,6 +20,7 @@ mod memory;
 mod mistakes;
 mod mounts;
 mod packages;
+mod platform;
 mod proxy;
 mod ready;
 mod real;

@@ -18,9 +18,10 @@ pub(crate) fn server(name: &'static str) -> u16 {
         for mut stream in listener.incoming().flatten() {
             std::thread::spawn(move || {
                 let mut head = [0; 2_048];
-                while matches!(stream.read(&mut head), Ok(count) if count > 0) {
+                while let Ok(count @ 1..) = stream.read(&mut head) {
+                    let is_last = head[..count].ends_with(b"Connection: close\r\n\r\n");
                     let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{name}", name.len());
-                    if stream.write_all(answer.as_bytes()).is_err() {
+                    if stream.write_all(answer.as_bytes()).is_err() || is_last {
                         return;
                     }
                 }
@@ -31,7 +32,7 @@ pub(crate) fn server(name: &'static str) -> u16 {
 }
 
 /// The status and the body.
-fn get(address: SocketAddr) -> (String, String) {
+pub(crate) fn get(address: SocketAddr) -> (String, String) {
     let mut stream = TcpStream::connect(address).expect("the proxy listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("it can be set");
     stream.write_all(b"GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n").expect("it reads");
@@ -124,7 +125,7 @@ pub(crate) fn dns(server: SocketAddr, name: &str) -> (u8, u16) {
 }
 
 /// A resolver that knows every name, and no record of any.
-fn resolver() -> SocketAddr {
+pub(crate) fn resolver() -> SocketAddr {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("loopback has ports");
     let address = socket.local_addr().expect("it has an address");
     std::thread::spawn(move || {

@@ -14,6 +14,9 @@ use tempfile::TempDir;
 /// The binary under test.
 pub(crate) const BRAMAH: &str = env!("CARGO_BIN_EXE_bramah");
 
+/// Whether the binary has the modules for systems other than Linux.
+pub(crate) const IS_PORTABLE: bool = cfg!(any(bramah_portable, not(target_os = "linux")));
+
 /// How long anything may take that should take a moment: generous, because many tests may share two slow cores.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -56,7 +56,7 @@ impl ConsulCell {
 
     /// Bramah's own HTTP API.
     fn native(&self, place: usize) -> Api {
-        Api { address: self.cell.layout.replicas[place].0.clone(), headers: String::new() }
+        Api::at(&self.cell.layout.replicas[place].0)
     }
 
     #[track_caller]
@@ -73,25 +73,29 @@ impl ConsulCell {
 }
 
 #[derive(Clone)]
-struct Api {
-    address: String,
+pub(crate) struct Api {
+    pub(crate) address: String,
     headers: String,
 }
 
 #[derive(Debug, Default)]
-struct Answer {
+pub(crate) struct Answer {
     /// 0 if there was no answer.
-    status: u16,
+    pub(crate) status: u16,
     head: String,
-    body: String,
+    pub(crate) body: String,
 }
 
 impl Api {
-    fn free() -> Api {
-        Api { address: format!("127.0.0.1:{}", ports(1)[0]), headers: String::new() }
+    pub(crate) fn at(address: impl ToString) -> Api {
+        Api { address: address.to_string(), headers: String::new() }
     }
 
-    fn with(&self, header: &str) -> Api {
+    pub(crate) fn free() -> Api {
+        Api::at(format!("127.0.0.1:{}", ports(1)[0]))
+    }
+
+    pub(crate) fn with(&self, header: &str) -> Api {
         Api { address: self.address.clone(), headers: format!("{}{header}\r\n", self.headers) }
     }
 
@@ -106,15 +110,15 @@ impl Api {
         stream.write_all(request.as_bytes()).map(|()| stream)
     }
 
-    fn send(&self, method: &str, target: &str, body: &str) -> Answer {
+    pub(crate) fn send(&self, method: &str, target: &str, body: &str) -> Answer {
         self.begin(method, target, body).map(Answer::read).unwrap_or_default()
     }
 
-    fn get(&self, path: &str) -> Answer {
+    pub(crate) fn get(&self, path: &str) -> Answer {
         self.send("GET", &format!("/v1/{path}"), "")
     }
 
-    fn put(&self, path: &str, body: impl ToString) -> Answer {
+    pub(crate) fn put(&self, path: &str, body: impl ToString) -> Answer {
         self.send("PUT", &format!("/v1/{path}"), &body.to_string())
     }
 
@@ -155,7 +159,7 @@ impl Answer {
     }
 
     #[track_caller]
-    fn ok(&self) -> Value {
+    pub(crate) fn ok(&self) -> Value {
         assert_eq!(self.status, 200, "{self:?}");
         self.json()
     }

@@ -85,6 +85,10 @@ impl RealCell {
 
     /// The same; these replicas begin with the old program.
     pub(crate) async fn start_with_old(plan: Plan, old: BTreeSet<Host>) -> Option<Self> {
+        if !cfg!(target_os = "linux") {
+            left_out("only Linux can inject these faults");
+            return None;
+        }
         let lane = LANE.lock().await;
         leftovers::remove();
         match Self::prepare(plan, lane) {

@@ -6,6 +6,7 @@
 //!
 //! [`RealCell::finish`]: cell::RealCell::finish
 
+mod basic;
 mod cell;
 mod clocks;
 mod disks;
