@@ -124,7 +124,7 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     Ok(if total.failed.is_empty() && blind.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The part for `cargo xtask test`: fixed seeds, and the newest or all seeds that once failed. Returns the number of passed
+/// The part for the slow tier: fixed seeds, and the newest or all seeds that once failed. Returns the number of passed
 /// checks, and the failures.
 pub(crate) fn fixed_share(root: &Path, program: &Path, all_found: bool) -> Result<(u64, Vec<String>)> {
     let jobs = thread::available_parallelism()?.get();
