@@ -97,6 +97,8 @@ impl Tasks {
 /// Runs a task until it ends or the replica stops.
 pub(super) async fn until_stop(mut stop: watch::Receiver<bool>, task: impl Future<Output = ()>) {
     tokio::select! {
+        // After the stop, one more step of the task could find openraft gone, which logs an error.
+        biased;
         _ = stop.wait_for(|stop| *stop) => {}
         () = task => {}
     }

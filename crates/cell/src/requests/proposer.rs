@@ -132,6 +132,10 @@ impl Proposer {
     pub(crate) async fn run(mut self) {
         let mut arrived = Vec::new();
         loop {
+            // The choice below is random, and could still pass a new batch to openraft, which is stopping.
+            if *self.stop.borrow() {
+                return self.end();
+            }
             let (mut awaited, proposed) = (None, self.proposed.next);
             tokio::select! {
                 Some((batch, passed, result)) = self.proposed.settling.next(), if !self.proposed.settling.is_empty() => {

@@ -121,9 +121,11 @@ impl ReadIndexes {
         };
         let mut leader = self.leadership.clone();
         tokio::select! {
-            passed = tokio::time::timeout_at(limit, attempt) => passed.ok()?,
-            // A leader that hangs never answers, but its successor does.
+            biased;
+            // A leader that hangs never answers, but its successor does. This also ends the attempt when the replica stops,
+            // before openraft can log an error about it.
             _ = leader.changed() => None,
+            passed = tokio::time::timeout_at(limit, attempt) => passed.ok()?,
         }
     }
 
