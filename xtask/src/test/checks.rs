@@ -225,9 +225,9 @@ impl Built<'_> {
                 Ok(Outcome::of_problems("shared build", one_crate::unshared(root)))
             }),
             pending("docs of the client", move || {
-                let mut cargo = workspace::cargo(root, &["doc", "--profile=quick", "--no-deps"]);
-                cargo.args(["--package=bramah-client", "--all-features"]);
-                Ok(rust_tests::findings(&shared_build::run_build(cargo)?))
+                // The shared build has all of the client's features.
+                let arguments = ["doc", "--no-deps", "--lib", "--package=bramah-client"];
+                Ok(rust_tests::findings(&shared_build::build(root, &arguments)?))
             }),
             pending("licences", move || {
                 let arguments =
