@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 
 use bramah_client::Client;
 use bramah_server::TestCell;
-use rustix::process::Signal;
+use rustix::process::{Resource, Signal, getrlimit};
 
 use crate::locks::{Running, runs, soon};
 use crate::support::{BRAMAH, IS_PORTABLE, Layout, PATIENCE, ProcessCell, stdout, wait};
@@ -20,6 +20,7 @@ fn a_replica_says_where_it_is_not_for_production() {
 #[tokio::test]
 async fn a_test_cell_serves_fifty_connections() {
     let cell = TestCell::start(1).await.expect("it starts");
+    assert!(getrlimit(Resource::Nofile).current.is_none_or(|limit| limit > 256));
     let mut clients = Vec::new();
     for expected in 1..=50 {
         let client =
