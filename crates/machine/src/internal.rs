@@ -3,38 +3,38 @@
 //! **Unstable.** This is not part of the public API. Anything here can change or disappear in any release, unless the
 //! crate root also exports it.
 
+pub use crate::apply::remedies::are_remedies;
 pub use crate::apply::{respond, respond_with_news};
-pub use crate::batch::{
-    LogEntry, append_to_run, check_requests, decode_outcomes, decode_requests, decode_responses,
-    decode_touching, encode_outcomes, encode_responses, encode_tagged, max_batch_bytes, only_renews, revokes,
-};
 pub use crate::capacity::SetCapacity;
-pub use crate::cell_map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountState};
+pub use crate::capacity::relocation::Movable;
+pub use crate::cells::embargoes::{HISTORY_DELAY_MS, RESTART_WAIT_MS};
+pub use crate::cells::map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountState};
+pub use crate::cells::timeline::{BeginTimeline, Timelines};
 pub use crate::command::{
     OpenOption, RecordLapses, RevokeSession, SetSpare, is_revoked, lapse_of, lapses, spares, standbys,
 };
-pub use crate::commitments::Commitments;
-pub use crate::conditions::{Conditions, SessionStep};
-pub use crate::disguise::{Failure, TOKEN_REVOKED, WRONG_CELL, released, revealed, writes_map};
-pub use crate::embargo::{Cause, Embargo, HISTORY_DELAY_MS, Notice, RESTART_WAIT_MS};
+pub use crate::encoding::batch::{
+    LogEntry, append_to_run, check_requests, decode_outcomes, decode_requests, decode_responses,
+    decode_touching, encode_outcomes, encode_responses, encode_tagged, max_batch_bytes, only_renews, revokes,
+};
+pub use crate::encoding::conditions::{Conditions, SessionStep};
+pub use crate::encoding::disguise::{Failure, TOKEN_REVOKED, WRONG_CELL, released, revealed, writes_map};
+pub use crate::encoding::tagged::Tagged;
 pub use crate::mirror::contested_locks::{Follower, followers, may_know};
 pub use crate::mirror::holders::forgetting;
-pub use crate::ownership::{FENCED, check_mounted, check_owned};
-pub use crate::rejection::Rejection;
-pub use crate::relocation::Movable;
-pub use crate::remedies::are_remedies;
-pub use crate::reply::{MirrorEnd, Opened, Renewal, Reply};
-pub use crate::response::Response;
-pub use crate::secrets::batch_without_secrets;
-pub use crate::session::Lapse;
+pub use crate::permissions::ownership::{FENCED, check_mounted, check_owned};
+pub use crate::restore::commitments::Commitments;
+pub use crate::restore::secrets::batch_without_secrets;
+pub use crate::results::notice::{Cause, Embargo, Notice};
+pub use crate::results::rejection::Rejection;
+pub use crate::results::reply::{MirrorEnd, Opened, Renewal, Reply};
+pub use crate::results::response::Response;
+pub use crate::sessions::session::Lapse;
 pub use crate::state::counts::has_moved;
-pub use crate::state::room_for_history;
 pub use crate::state::{
     LiftFence, NoteMembers, Obstacle, Replacement, Roster, Standby, free_permit, notice_at, notices,
-    obstacle, owner_of, roster,
+    obstacle, owner_of, room_for_history, roster,
 };
-pub use crate::tagged::Tagged;
-pub use crate::timeline::{BeginTimeline, Timelines};
 pub use crate::version::{EMBARGO_VERSION, LAPSE_VERSION};
 pub use crate::{caching, mirror, planted};
 
@@ -50,6 +50,6 @@ pub mod moving {
 
 /// The table behind Consul's API.
 pub mod consul {
+    pub use crate::command::consul::{Rights, table};
     pub use crate::consul::*;
-    pub use crate::consul_rules::{Rights, table};
 }

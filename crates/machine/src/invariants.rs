@@ -2,19 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use crate::handle::{HANDLE_LIMIT, Handle, MAX_HANDLES_PER_SESSION, Place};
-use crate::kept::bytes_of;
-use crate::keys::Keys;
-use crate::lock_delay::MAX_ORPHANED_DELAYS;
-use crate::node::{Kind, Node};
+use crate::command::MAX_CONTENTS_BYTES;
+use crate::limits::{MAX_KEY_BYTES, MAX_QUOTAS, MAX_TXN_PARTS};
+use crate::names::id::{HandleId, SessionId};
+use crate::names::path::Path;
 use crate::planted::{self, Bug};
-use crate::quota::Quotas;
-use crate::session::{MAX_KEPT_ANSWERS, MAX_KEPT_PER_SESSION, MAX_NUMBERS_AHEAD, Session, session_limit};
-use crate::shares::{SharedLimit, Shares};
-use crate::{
-    Change, Event, HandleId, MAX_CONTENTS_BYTES, MAX_KEY_BYTES, MAX_QUOTAS, MAX_TXN_PARTS, NEWEST_VERSION,
-    NodeKind, OLDEST_VERSION, Path, SessionId, State,
+use crate::results::stat::NodeKind;
+use crate::sessions::handle::{HANDLE_LIMIT, Handle, MAX_HANDLES_PER_SESSION, Place};
+use crate::sessions::idempotency::Keys;
+use crate::sessions::kept::bytes_of;
+use crate::sessions::lock_delay::MAX_ORPHANED_DELAYS;
+use crate::sessions::session::{
+    MAX_KEPT_ANSWERS, MAX_KEPT_PER_SESSION, MAX_NUMBERS_AHEAD, Session, session_limit,
 };
+use crate::sessions::shares::{SharedLimit, Shares};
+use crate::state::State;
+use crate::tree::event::{Change, Event};
+use crate::tree::node::{Kind, Node};
+use crate::tree::quota::Quotas;
+use crate::version::{NEWEST_VERSION, OLDEST_VERSION};
 
 /// No count comes near this value in the life of a cell, so counting cannot overflow.
 const MAX_COUNT: u64 = u64::MAX / 2;
@@ -161,7 +167,11 @@ impl State {
     fn answers_belong_to_sessions(&self) -> Check {
         let sessions = &self.sessions;
         self.sessions_have_openers()?;
-        let parts = sessions.answers.iter().map(|(.., answer)| crate::session::parts(answer)).sum::<usize>();
+        let parts = sessions
+            .answers
+            .iter()
+            .map(|(.., answer)| crate::sessions::session::parts(answer))
+            .sum::<usize>();
         ensure(parts == sessions.parts, || {
             format!("the kept answers have {parts} parts, but {} are recorded", sessions.parts)
         })?;
@@ -479,7 +489,9 @@ mod tests {
     /// no lie.
     #[test]
     fn a_large_state_takes_every_legal_history() {
-        use crate::{Batch, Command, Delete, Identity, Request, SetAcl, SetContents, Txn, TxnOperation};
+        use crate::command::{Command, Delete, Request, SetAcl, SetContents, Txn, TxnOperation};
+        use crate::encoding::batch::Batch;
+        use crate::sessions::session::Identity;
         let mut cell = cell();
         for number in 0..2 * SMALL_STATE {
             cell.run(increment(&format!("/a/{number}"), 1)).unwrap();
@@ -495,7 +507,7 @@ mod tests {
         };
         let remove = |text| TxnOperation::Delete(Delete { path: path(text), if_generation: None });
         let txn = |then| Command::Txn(Txn { guards: Vec::new(), then, otherwise: Vec::new() });
-        let names = crate::AclNames::default();
+        let names = crate::names::principal::AclNames::default();
         for command in [
             txn(vec![remove("/a/f"), write("/a/f")]),
             txn(vec![write("/t"), remove("/t")]),

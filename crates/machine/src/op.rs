@@ -1,12 +1,12 @@
 //! What a request asks for, however it is encoded.
 
 use crate::capacity::SetCapacity;
-use crate::command::{RecordLapses, RevokeSession, SetSpare};
-use crate::map_change::WriteMap;
+use crate::cells::timeline::BeginTimeline;
+use crate::command::map_change::WriteMap;
+use crate::command::{Command, RaiseVersion, RecordLapses, RevokeSession, SetSpare};
+use crate::consul;
 use crate::mirror::{MirrorCommand, NoteProgress};
 use crate::state::{LiftFence, Move, NoteMembers};
-use crate::timeline::BeginTimeline;
-use crate::{Command, RaiseVersion, consul};
 
 /// Everything that a request can ask for. Unlike the released [`Command`], this type can get more variants. Code that
 /// decides something about a request matches on it without a wildcard, so the compiler asks about each new variant.

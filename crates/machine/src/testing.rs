@@ -2,11 +2,20 @@
 
 use bytes::Bytes;
 
-use crate::{
-    Acquire, Answer, CloseHandles, Command, CreateDirectory, Creation, Delete, Event, ExpireSession,
-    HandleId, Identity, Increment, Mode, Moment, NEWEST_VERSION, NodeKind, OpenNode, OpenSession, Outcome,
-    Path, Place, RaiseVersion, Refusal, Release, Request, ResetCounter, SessionId, SetContents, State,
+use crate::apply::Moment;
+use crate::command::{
+    Acquire, CloseHandles, Command, CreateDirectory, Creation, Delete, ExpireSession, Increment, OpenNode,
+    OpenSession, RaiseVersion, Release, Request, ResetCounter, SetContents,
 };
+use crate::names::id::{HandleId, SessionId};
+use crate::names::path::Path;
+use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::results::stat::NodeKind;
+use crate::sessions::handle::{Mode, Place};
+use crate::sessions::session::Identity;
+use crate::state::State;
+use crate::tree::event::Event;
+use crate::version::NEWEST_VERSION;
 
 /// A state, and the time and events that applying commands to it needs.
 pub(crate) struct Cell {
@@ -211,6 +220,6 @@ pub(crate) fn counted(value: i64, revision: u64) -> Outcome {
     Ok(Answer::Counter { value, revision })
 }
 
-pub(crate) fn plain(outcome: Outcome) -> crate::response::Response {
-    Ok(crate::reply::Reply::Plain(outcome?))
+pub(crate) fn plain(outcome: Outcome) -> crate::results::response::Response {
+    Ok(crate::results::reply::Reply::Plain(outcome?))
 }

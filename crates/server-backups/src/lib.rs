@@ -3,11 +3,11 @@
 //! # How a moment is restored
 //!
 //! 1. The leader reads applied entries from its log (`cell/backup/segment.rs`), removes their secrets
-//!    (`machine/secrets.rs`), and `archive` stores them beside the backups. Probes report its progress, and
+//!    (`machine/restore/secrets.rs`), and `archive` stores them beside the backups. Probes report its progress, and
 //!    every replica keeps the entries that are not archived yet (`cell/policy/background.rs`).
 //! 2. `rebuild` picks the newest backup before the moment, and the segments that continue it.
 //!    `cell/backup/replay.rs` applies them with the same code as a replica.
-//! 3. `machine/new_cell.rs` gives the state a new history, and `cell/recovery` writes it into a data folder.
+//! 3. `machine/restore/new_cell.rs` gives the state a new history, and `cell/recovery` writes it into a data folder.
 //!    `roll_call.rs` decides which member does this.
 //!
 //! **Unstable.** This is a part of `bramah-server`, which exports what programs may use. All else can change in any release.

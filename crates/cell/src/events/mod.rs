@@ -12,7 +12,7 @@
 //!
 //! After a lost connection the client resumes from that revision, at any replica, and `summaries` lets it
 //! skip the events of others. With the revision it sends a random id, by which the state can tell whether a
-//! rollback has undone that revision (`machine/timeline.rs`).
+//! rollback has undone that revision (`machine/cells/timeline.rs`).
 
 mod interest;
 mod ring;

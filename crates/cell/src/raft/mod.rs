@@ -19,7 +19,7 @@
 //! - Old views keep overwritten values, so code that keeps a view while it waits needs a `ViewPermit`
 //!   (`cell/pressure.rs`).
 //! - Scattered values pin memory pages. Near the limit, the replica copies them together (`defragment`,
-//!   `machine/relocation.rs`).
+//!   `machine/capacity/relocation.rs`).
 
 mod state_capture;
 mod long_entries;

@@ -12,7 +12,8 @@ pub use path_map::PathMap;
 pub use pending::{Footprint, PendingWrites};
 pub use touch::Touch;
 
-use crate::{SessionId, State};
+use crate::names::id::SessionId;
+use crate::state::State;
 
 /// The maximum cache lease. A new leader relies on its predecessors never having granted a longer one, so
 /// changing this value requires a new cell version.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::Path;
+use crate::names::path::Path;
 
 /// A map from paths to values.
 #[derive(Debug)]

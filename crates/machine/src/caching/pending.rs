@@ -4,9 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::path_map::PathMap;
 use super::touch::{Attempt, Collector, Touch, session_of};
-use crate::acl::{ACL_DIRECTORY, Principal, Right};
+use crate::command::{Command, OpenNode, Request};
+use crate::names::id::SessionId;
+use crate::names::path::Path;
+use crate::names::principal::{ACL_DIRECTORY, Principal, Right};
 use crate::planted::{self, Bug};
-use crate::{Command, Identity, Kind, OpenNode, Path, Request, SessionId, State};
+use crate::sessions::session::Identity;
+use crate::state::State;
+use crate::tree::node::Kind;
 
 /// A path is not cached if that would take a look at more touches or locks than this.
 const MAX_EXAMINED: usize = 1_000;
@@ -188,7 +193,9 @@ impl PendingWrites {
             _ => 0,
         };
         *steps += 1 + children.min(MAX_EXAMINED);
-        let may_read = |session: &crate::Session| state.permissions(&session.principal).may_cache(path);
+        let may_read = |session: &crate::sessions::session::Session| {
+            state.permissions(&session.principal).may_cache(path)
+        };
         state.declarations.covers(session, path)
             && (!self.may_change(state, path, steps) || planted::is(Bug::CachedDuringWrite))
             && !may_change_untouched(state, path, steps)

@@ -1,11 +1,13 @@
 //! Which nodes a command touches, and which cached paths that may change.
 
-use crate::acl::{ACL_DIRECTORY, Right};
+use crate::command::{Acquire, CancelAcquire, Command, OnHandle, Release, Request, TxnOperation, Verb};
+use crate::names::id::{HandleId, SessionId};
+use crate::names::path::Path;
+use crate::names::principal::{ACL_DIRECTORY, Right};
 use crate::op::Op;
-use crate::{
-    Acquire, CancelAcquire, Command, HandleId, Identity, Kind, OnHandle, Path, Release, Request, SessionId,
-    State, TxnOperation, Verb,
-};
+use crate::sessions::session::Identity;
+use crate::state::State;
+use crate::tree::node::Kind;
 
 /// A node that a command may change or create, together with its missing ancestors.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -181,7 +183,7 @@ impl<'a> Collector<'a> {
         self.attempts.push(Attempt { path: path.clone(), subtree, needs });
     }
 
-    fn handle(&mut self, id: HandleId) -> Option<&'a crate::Handle> {
+    fn handle(&mut self, id: HandleId) -> Option<&'a crate::sessions::handle::Handle> {
         self.uses_newer_handles |= id.0 > self.state.handles.opened;
         self.state.handle(self.session?, id)
     }

@@ -3,7 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Answer, Outcome, SessionId, State};
+use crate::names::id::SessionId;
+use crate::results::outcome::{Answer, Outcome};
+use crate::state::State;
 
 /// Confirms that the clients of these sessions have received the responses to their commands up to a number.
 /// Replicas send this for sessions that send only KeepAlives; a session's numbered commands carry their own
@@ -35,8 +37,9 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::Command;
+    use crate::results::outcome::Refusal;
     use crate::testing::*;
-    use crate::{Command, Refusal};
 
     /// Guarantee S-6: what a quiet client has confirmed is forgotten, for many sessions at once, and a late copy is refused as ever.
     #[test]

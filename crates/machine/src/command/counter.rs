@@ -5,10 +5,13 @@ use serde::{Deserialize, Serialize};
 
 use std::sync::Arc;
 
-use crate::node::{Kind, NewNode, Node};
-use crate::outcome::RangeLimit;
+use crate::names::path::Path;
+use crate::results::invalid::Invalid;
+use crate::results::outcome::{Answer, Outcome, RangeLimit, Refusal};
+use crate::results::stat::NodeKind;
 use crate::tree::Tree;
-use crate::{Answer, Change, Event, Invalid, NodeKind, Outcome, Path, Refusal};
+use crate::tree::event::{Change, Event};
+use crate::tree::node::{Kind, NewNode, Node};
 
 /// Adds `delta` to a counter and returns the new value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,7 +124,7 @@ fn changed(node: &Node, path: Path, value: i64, events: &mut Vec<Event>) -> Answ
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Command;
+    use crate::command::Command;
     use crate::testing::*;
 
     fn bounded(delta: i64, floor: Option<i64>, ceiling: Option<i64>) -> Command {
@@ -214,9 +217,12 @@ mod tests {
     #[test]
     fn thousands_in_one_batch_don_t_conflict() {
         let mut cell = Cell::new();
-        let request = crate::Request { identity: crate::Identity::Anonymous, command: increment("/n", 1) };
-        let mut builder = crate::BatchBuilder::new();
-        for _ in 0..crate::MAX_BATCH_REQUESTS {
+        let request = crate::command::Request {
+            identity: crate::sessions::session::Identity::Anonymous,
+            command: increment("/n", 1),
+        };
+        let mut builder = crate::encoding::batch::BatchBuilder::new();
+        for _ in 0..crate::encoding::batch::MAX_BATCH_REQUESTS {
             builder.push_encoded(&request.encode().unwrap()).unwrap();
         }
         let outcomes = cell.state.apply_batch(&builder.finish(1), 1, &mut cell.events).unwrap();
@@ -227,6 +233,6 @@ mod tests {
                 other => panic!("{other:?}"),
             })
             .collect();
-        assert_eq!(values, Vec::from_iter(1..=crate::MAX_BATCH_REQUESTS as i64));
+        assert_eq!(values, Vec::from_iter(1..=crate::encoding::batch::MAX_BATCH_REQUESTS as i64));
     }
 }

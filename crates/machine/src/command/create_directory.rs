@@ -2,9 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::node::{Kind, NewNode};
+use crate::names::path::Path;
+use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::results::stat::NodeKind;
 use crate::tree::Tree;
-use crate::{Answer, Event, NodeKind, Outcome, Path, Refusal};
+use crate::tree::event::Event;
+use crate::tree::node::{Kind, NewNode};
 
 /// Creates a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,8 +48,9 @@ impl CreateDirectory {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::results::outcome::Refusal;
     use crate::testing::*;
-    use crate::{Change, Refusal};
+    use crate::tree::event::Change;
 
     /// Guarantee N-2: a directory needs its parent, and the ancestors are made in the same step when asked for.
     #[test]
@@ -99,7 +103,8 @@ mod tests {
         let mut cell = Cell::newest();
         cell.run(create_directories("/a/b/c/d/e/f")).unwrap();
         assert_eq!(cell.state.work_left, crate::state::WORK_PER_ENTRY - 6);
-        let caller = crate::caller::Caller::sessionless(crate::Principal::anonymous());
+        let caller =
+            crate::command::caller::Caller::sessionless(crate::names::principal::Principal::anonymous());
         let mut full = |command| {
             cell.state.work_left = 0;
             cell.state.carry_out_part(command, &caller, &mut cell.events)

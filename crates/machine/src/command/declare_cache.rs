@@ -2,8 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::names::id::SessionId;
+use crate::names::path::Path;
+use crate::results::invalid::Invalid;
+use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::state::State;
 use crate::version::{CACHING_VERSION, LAPSE_VERSION};
-use crate::{Answer, Invalid, Outcome, Path, Refusal, SessionId, State};
 
 /// Allows the session to cache a node and everything below it, until the session ends. The node need not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,8 +76,10 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::{Command, RaiseVersion, SetAcl};
+    use crate::limits::MAX_CACHED_SUBTREES;
+    use crate::names::principal::AclNames;
     use crate::testing::{Cell, path};
-    use crate::{AclNames, Command, MAX_CACHED_SUBTREES, RaiseVersion, SetAcl};
 
     fn declare(text: &str) -> Command {
         Command::DeclareCache(DeclareCache { path: path(text) })

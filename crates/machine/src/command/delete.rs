@@ -2,9 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::caller::Caller;
-use crate::node::Kind;
-use crate::{Answer, Event, Invalid, Lock, MAX_DELETED, Outcome, Path, Refusal, State};
+use crate::command::caller::Caller;
+use crate::limits::MAX_DELETED;
+use crate::names::path::Path;
+use crate::results::invalid::Invalid;
+use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::sessions::lock::Lock;
+use crate::state::State;
+use crate::tree::event::Event;
+use crate::tree::node::Kind;
 
 /// Deletes a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,8 +92,9 @@ impl Delete {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::Command;
     use crate::testing::*;
-    use crate::{Change, Command};
+    use crate::tree::event::Change;
 
     fn delete_if(text: &str, generation: u64) -> Command {
         Command::Delete(Delete { path: path(text), if_generation: Some(generation) })
@@ -155,7 +162,7 @@ mod tests {
         for directory in directories {
             for number in 0..count {
                 let name = path(&format!("{directory}/{number}"));
-                let properties = crate::node::NewNode::default();
+                let properties = crate::tree::node::NewNode::default();
                 cell.state.tree.create(name, Kind::Counter(0), false, properties, &mut Vec::new()).unwrap();
             }
         }
@@ -171,9 +178,12 @@ mod tests {
             .create(path("/b/more"), Kind::Counter(0), false, Default::default(), &mut Vec::new())
             .unwrap();
         let both = |cell: &Cell| {
-            let then = ["/a", "/b"].map(|text| crate::TxnOperation::DeleteTree(delete_tree(text))).into();
-            let command = Command::Txn(crate::Txn { guards: Vec::new(), then, otherwise: Vec::new() });
-            let request = crate::Request { identity: crate::Identity::Anonymous, command };
+            let then =
+                ["/a", "/b"].map(|text| crate::command::TxnOperation::DeleteTree(delete_tree(text))).into();
+            let command =
+                Command::Txn(crate::command::Txn { guards: Vec::new(), then, otherwise: Vec::new() });
+            let request =
+                crate::command::Request { identity: crate::sessions::session::Identity::Anonymous, command };
             let mut state = cell.state.clone();
             let outcome = state.apply(request, cell.moment, &mut Vec::new());
             (outcome, state.node_count())
@@ -201,8 +211,8 @@ mod tests {
     fn a_guarded_tree_stays() {
         let mut cell = filled(&["/a"], 3);
         let guard = |text| {
-            let names = crate::AclNames { write: "nobody".into(), ..Default::default() };
-            Command::SetAcl(crate::SetAcl { path: path(text), names, if_generation: None })
+            let names = crate::names::principal::AclNames { write: "nobody".into(), ..Default::default() };
+            Command::SetAcl(crate::command::SetAcl { path: path(text), names, if_generation: None })
         };
         cell.run(guard("/a/1")).unwrap();
         let refusal = cell.refused(Command::DeleteTree(delete_tree("/a")));
@@ -221,18 +231,18 @@ mod tests {
         let mut cell = Cell::newest();
         cell.run(create_directory("/a")).unwrap();
         for number in 0..=MAX_DELETED {
-            let request = crate::Request {
-                identity: crate::Identity::Anonymous,
+            let request = crate::command::Request {
+                identity: crate::sessions::session::Identity::Anonymous,
                 command: increment(&format!("/a/{number}"), 1),
             };
             cell.state.apply(request, cell.moment, &mut cell.events).unwrap();
         }
         let session = cell.open_session();
         let requests = (1..=3).map(|number| {
-            let command = crate::Command::DeleteTree(DeleteTree { path: path("/a") });
-            crate::Request { identity: numbered(session, number, 0), command }
+            let command = crate::command::Command::DeleteTree(DeleteTree { path: path("/a") });
+            crate::command::Request { identity: numbered(session, number, 0), command }
         });
-        let batch = crate::Batch { time_ms: 0, requests: requests.collect() };
+        let batch = crate::encoding::batch::Batch { time_ms: 0, requests: requests.collect() };
         let outcomes = cell.state.apply_decoded(batch.clone(), 1, &mut cell.events);
         let (too_many, full) =
             (Err(Refusal::Invalid(Invalid::TooManyDeleted(path("/a")))), Err(Refusal::EntryFull));

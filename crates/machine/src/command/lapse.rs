@@ -2,9 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::reply::Reply;
-use crate::session::Lapse;
-use crate::{Refusal, SessionId, State};
+use crate::names::id::SessionId;
+use crate::results::outcome::Refusal;
+use crate::results::reply::Reply;
+use crate::sessions::session::Lapse;
+use crate::state::State;
 
 /// Forbids all further renewals of a session's lease. The session keeps its locks until it ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,12 +70,16 @@ pub fn lapses(state: &State) -> impl Iterator<Item = (SessionId, Lapse)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::internal::{Tagged, encode_tagged};
+    use crate::apply::Moment;
+    use crate::command::{Command, EndSession, OpenSession, Request};
+    use crate::encoding::batch::BatchBuilder;
+    use crate::encoding::batch::encode_tagged;
+    use crate::encoding::conditions::Conditions;
+    use crate::encoding::tagged::Tagged;
+    use crate::results::invalid::Invalid;
+    use crate::results::outcome::{Answer, Outcome};
+    use crate::sessions::session::Identity;
     use crate::testing::{Cell, key};
-    use crate::{
-        Answer, BatchBuilder, Command, Conditions, EndSession, Identity, Invalid, Moment, OpenSession,
-        Outcome, Request,
-    };
 
     fn with_sessions() -> (State, [SessionId; 2]) {
         let mut state = Cell::newest().state;

@@ -5,14 +5,19 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::acl::Right;
-use crate::embargo::{Locked, Notice, longest};
-use crate::handle::{Handle, Place};
-use crate::lock::{MAX_WAITERS, ReleaseCause};
-use crate::rejection::Rejection;
-use crate::reply::Reply;
-use crate::response::Response;
-use crate::{Answer, Event, HandleId, Outcome, Refusal, Sequencer, SessionId, State};
+use crate::cells::embargoes::{Locked, longest};
+use crate::names::id::{HandleId, SessionId};
+use crate::names::principal::Right;
+use crate::names::sequencer::Sequencer;
+use crate::results::notice::Notice;
+use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::results::rejection::Rejection;
+use crate::results::reply::Reply;
+use crate::results::response::Response;
+use crate::sessions::handle::{Handle, Place};
+use crate::sessions::lock::{MAX_WAITERS, ReleaseCause};
+use crate::state::State;
+use crate::tree::event::Event;
 
 /// Acquires the lock of a node, or joins its queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +79,7 @@ impl Acquire {
     fn acquire_or_wait(
         &self,
         state: &mut State,
-        who: crate::lock::HandleKey,
+        who: crate::sessions::lock::HandleKey,
         handle: &Handle,
         events: &mut Vec<Event>,
     ) -> Response {
@@ -172,7 +177,7 @@ impl State {
     }
 
     /// The same as [`State::place_of`], with the embargo for which the handle waits (guarantee L-10).
-    fn explained_place(&self, who: crate::lock::HandleKey, handle: &Handle) -> Reply {
+    fn explained_place(&self, who: crate::sessions::lock::HandleKey, handle: &Handle) -> Reply {
         match (self.place_of(who), self.notice_for(handle)) {
             (Answer::LockWaiting { waiters }, Some(notice)) => Reply::Withheld { waiters, notice },
             (answer, _) => Reply::Plain(answer),
@@ -180,7 +185,7 @@ impl State {
     }
 
     /// The relation of a handle to its lock, as an answer.
-    fn place_of(&self, (session, id): crate::lock::HandleKey) -> Answer {
+    fn place_of(&self, (session, id): crate::sessions::lock::HandleKey) -> Answer {
         let Some(handle) = self.handle(session, id) else { return Answer::LockApart };
         match handle.place {
             Place::Apart => Answer::LockApart,
@@ -197,8 +202,10 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::apply::Moment;
+    use crate::command::{Command, OpenNode};
     use crate::testing::*;
-    use crate::{Change, Command, Moment, OpenNode};
+    use crate::tree::event::Change;
 
     fn held(generation: u64, shared: bool) -> Outcome {
         Ok(Answer::LockAcquired { generation, shared })
@@ -350,7 +357,7 @@ mod tests {
         let foreign = Refusal::UnknownHandle { session: b, handle: ha };
         assert_eq!(cell.release(b, ha), Err(foreign.clone()));
         assert_eq!(cell.acquire(b, ha), Err(foreign));
-        let mode = crate::Mode { read: true, ..crate::Mode::default() };
+        let mode = crate::sessions::handle::Mode { read: true, ..crate::sessions::handle::Mode::default() };
         let open = OpenNode { path: path("/l"), mode, create: None, lock_delay_ms: 0, within: None };
         let reader = opened(cell.by(a, Command::OpenNode(open)));
         let refusal = Refusal::HandleLacksRight { path: path("/l"), right: Right::Write };
@@ -387,7 +394,9 @@ mod tests {
             cell.release(holder.0, holder.1).unwrap();
             assert!(cell.holds(d, hd));
             match end {
-                true => drop(cell.run(Command::EndSession(crate::EndSession { session: d })).unwrap()),
+                true => {
+                    drop(cell.run(Command::EndSession(crate::command::EndSession { session: d })).unwrap())
+                }
                 false => drop(cell.release(d, hd).unwrap()),
             }
             assert!(cell.holds(next.0, next.1), "at once");
@@ -445,10 +454,11 @@ mod tests {
     fn an_ephemeral_lock_is_kept_for_the_lock_delay() {
         let mut cell = Cell::new();
         let (a, b) = (cell.open_session(), cell.open_session());
-        let ephemeral = |kind| Some(crate::Creation { kind, ephemeral: true, ..file() });
-        let directory = opened(cell.by(a, open_node("/d", ephemeral(crate::NodeKind::Directory))));
+        let ephemeral = |kind| Some(crate::command::Creation { kind, ephemeral: true, ..file() });
+        let directory =
+            opened(cell.by(a, open_node("/d", ephemeral(crate::results::stat::NodeKind::Directory))));
         let open = |text, session, cell: &mut Cell| {
-            let create = ephemeral(crate::NodeKind::File);
+            let create = ephemeral(crate::results::stat::NodeKind::File);
             let open = OpenNode { path: path(text), mode: ALL, create, lock_delay_ms: 10_000, within: None };
             opened(cell.by(session, Command::OpenNode(open)))
         };
@@ -491,8 +501,8 @@ mod tests {
         let tied = cell.open(b, "/d");
         cell.by(b, tie(tied, Some(sequencer.clone()))).unwrap();
         let write = |contents: &'static str| {
-            let verb = crate::Verb::SetContents { contents: contents.into(), if_generation: None };
-            Command::OnHandle(crate::OnHandle { handle: tied, verb })
+            let verb = crate::command::Verb::SetContents { contents: contents.into(), if_generation: None };
+            Command::OnHandle(crate::command::OnHandle { handle: tied, verb })
         };
         cell.by(b, write("two")).unwrap();
         cell.release(a, ha).unwrap();
@@ -513,8 +523,13 @@ mod tests {
         let (mut cell, [(a, ha), (b, hb)]) = contenders();
         cell.acquire(a, ha).unwrap();
         let sequencer = cell.state.sequencer_of(cell.state.handle(a, ha).unwrap()).unwrap();
-        let names = crate::AclNames { read: "nobody".into(), write: "nobody".into(), ..Default::default() };
-        cell.run(Command::SetAcl(crate::SetAcl { path: path("/l"), names, if_generation: None })).unwrap();
+        let names = crate::names::principal::AclNames {
+            read: "nobody".into(),
+            write: "nobody".into(),
+            ..Default::default()
+        };
+        cell.run(Command::SetAcl(crate::command::SetAcl { path: path("/l"), names, if_generation: None }))
+            .unwrap();
         let tie = Command::SetSequencer(SetSequencer { handle: hb, sequencer: Some(sequencer) });
         let refused = cell.by(b, tie);
         assert!(matches!(refused, Err(Refusal::NotPermitted { .. })), "{refused:?}");
@@ -546,10 +561,10 @@ mod tests {
         cell.acquire(a, ha).unwrap();
         cell.acquire(b, hb).unwrap();
         let instance = cell.state.handle(a, ha).unwrap().instance;
-        let mut lock = crate::Lock::clone(&cell.state.locks.table[&instance]);
+        let mut lock = crate::sessions::lock::Lock::clone(&cell.state.locks.table[&instance]);
         let others = (0..MAX_WAITERS as u64 - 1).map(|number| {
             let (session, handle) = (SessionId(1_000 + number), HandleId(1_000 + number));
-            (1_000 + number, crate::Waiter { session, handle, shared: false, since_ms: 0 })
+            (1_000 + number, crate::sessions::lock::Waiter { session, handle, shared: false, since_ms: 0 })
         });
         lock.waiters.extend(others);
         cell.state.locks.insert(instance, lock);
@@ -557,13 +572,14 @@ mod tests {
         let apply = |cell: &mut Cell, (session, handle)| {
             let number = cell.state.session(session).map_or(1, |it| it.highest.max(it.confirmed) + 1);
             let command = Command::Acquire(Acquire { handle, shared: false, wait: true });
-            let request = crate::Request { identity: numbered(session, number, number - 1), command };
+            let request =
+                crate::command::Request { identity: numbered(session, number, number - 1), command };
             cell.state.apply(request, cell.moment, &mut cell.events)
         };
         let refusal = Refusal::TooManyWaiters { path: path("/l"), waiters: MAX_WAITERS as u64 };
         assert_eq!(apply(&mut cell, (c, hc)), Err(refusal));
         assert_eq!(apply(&mut cell, (b, hb)), waiting(MAX_WAITERS as u64), "it keeps its place");
-        let mut lock = crate::Lock::clone(&cell.state.locks.table[&instance]);
+        let mut lock = crate::sessions::lock::Lock::clone(&cell.state.locks.table[&instance]);
         lock.waiters.remove(&1_000);
         cell.state.locks.insert(instance, lock);
         assert_eq!(apply(&mut cell, (c, hc)), waiting(MAX_WAITERS as u64));
@@ -573,7 +589,7 @@ mod tests {
     #[test]
     fn what_many_get_or_lose_counts_for_the_entry() {
         let (mut cell, [(a, ha), (b, hb), sharers @ ..]) = contenders::<8>();
-        cell.run(Command::RaiseVersion(crate::RaiseVersion { to: 2 })).unwrap();
+        cell.run(Command::RaiseVersion(crate::command::RaiseVersion { to: 2 })).unwrap();
         cell.acquire(a, ha).unwrap();
         sharers.iter().for_each(|(session, handle)| drop(cell.share(*session, *handle).unwrap()));
         let release = |cell: &mut Cell, (session, handle)| {
@@ -581,10 +597,11 @@ mod tests {
         };
         cell.state.work_left = 0;
         assert_eq!(release(&mut cell, (a, ha)), Err(Refusal::EntryFull));
-        let crowded = crate::Delete { path: path("/l"), if_generation: None };
-        let close = crate::CloseHandles { handles: vec![ha] };
+        let crowded = crate::command::Delete { path: path("/l"), if_generation: None };
+        let close = crate::command::CloseHandles { handles: vec![ha] };
         assert_eq!(close.apply(&mut cell.state, a, &mut cell.events), Err(Refusal::EntryFull));
-        let caller = crate::caller::Caller::sessionless(crate::Principal::anonymous());
+        let caller =
+            crate::command::caller::Caller::sessionless(crate::names::principal::Principal::anonymous());
         let deleted = crowded.apply(&mut cell.state, &caller, &mut cell.events);
         assert_eq!(deleted, Err(Refusal::EntryFull));
         cell.release(a, ha).unwrap();
@@ -604,7 +621,8 @@ mod tests {
         let sessions = [(); 3].map(|()| cell.open_session());
         let apply = |cell: &mut Cell, session, command| {
             let number = cell.state.session(session).unwrap().highest() + 1;
-            let request = crate::Request { identity: numbered(session, number, number - 1), command };
+            let request =
+                crate::command::Request { identity: numbered(session, number, number - 1), command };
             cell.state.apply(request, cell.moment, &mut cell.events)
         };
         for name in (0..LOCKS).map(|number| format!("/{number}")) {
@@ -616,7 +634,7 @@ mod tests {
             }
         }
         cell.events.clear();
-        cell.run(Command::EndSession(crate::EndSession { session: sessions[0] })).unwrap();
+        cell.run(Command::EndSession(crate::command::EndSession { session: sessions[0] })).unwrap();
         assert_eq!(cell.events.len(), 3 * LOCKS);
         assert!((LOCKS..=3 * LOCKS).contains(&(crate::state::WORK_PER_ENTRY - cell.state.work_left)));
     }
@@ -629,7 +647,8 @@ mod tests {
         let session = cell.open_session();
         let apply = |cell: &mut Cell, command| {
             let number = cell.state.session(session).map_or(1, |it| it.highest.max(it.confirmed) + 1);
-            let request = crate::Request { identity: numbered(session, number, number - 1), command };
+            let request =
+                crate::command::Request { identity: numbered(session, number, number - 1), command };
             cell.state.apply(request, cell.moment, &mut cell.events)
         };
         let handles: Vec<HandleId> =

@@ -1,5 +1,7 @@
 //! The commands. Each file contains the arguments of one, what it does to the state, and its tests.
 //!
+//! A command never recognises its own retry, and one of the tree does not check its sender's ACLs. `apply` does both first.
+//!
 //! # How a lock changes hands
 //!
 //! A client opens the node, which gives it a *handle*, and asks for the lock through it. A free lock comes
@@ -18,6 +20,7 @@
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) mod caller;
 mod session;
 mod set_contents;
 mod create_directory;
@@ -34,6 +37,9 @@ mod confirm_answers;
 mod declare_cache;
 mod lapse;
 mod spare;
+pub(crate) mod map_change;
+#[allow(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs, reason = "internal")]
+pub(crate) mod consul;
 
 pub use confirm_answers::ConfirmAnswers;
 pub use counter::{Increment, ResetCounter};
@@ -53,7 +59,7 @@ pub use spare::{SetSpare, spares, standbys};
 pub use txn::{Comparison, Guard, Txn, TxnOperation};
 
 use crate::keyspace::Call;
-use crate::session::Identity;
+use crate::sessions::session::Identity;
 
 /// A command and its sender. The cell executes it exactly once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

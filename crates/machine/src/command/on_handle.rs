@@ -4,9 +4,14 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::AclNames;
-use crate::caller::Caller;
-use crate::{Delete, Event, HandleId, Increment, Outcome, Path, ResetCounter, SetAcl, SetContents, State};
+use crate::command::caller::Caller;
+use crate::command::{Delete, Increment, ResetCounter, SetAcl, SetContents};
+use crate::names::id::HandleId;
+use crate::names::path::Path;
+use crate::names::principal::AclNames;
+use crate::results::outcome::Outcome;
+use crate::state::State;
+use crate::tree::event::Event;
 
 /// Executes an operation on a handle's node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

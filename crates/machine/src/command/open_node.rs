@@ -6,14 +6,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::AclNames;
-use crate::handle::{Handle, Mode, Place};
-use crate::lock::ReleaseCause;
-use crate::node::{Kind, NewNode};
-use crate::{
-    Answer, Change, Event, HandleId, Invalid, MAX_CONTENTS_BYTES, MAX_LOCK_DELAY_MS, NodeKind, Outcome, Path,
-    Refusal, SessionId, State,
-};
+use crate::command::MAX_CONTENTS_BYTES;
+use crate::limits::MAX_LOCK_DELAY_MS;
+use crate::names::id::{HandleId, SessionId};
+use crate::names::path::Path;
+use crate::names::principal::AclNames;
+use crate::results::invalid::Invalid;
+use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::results::stat::NodeKind;
+use crate::sessions::handle::{Handle, Mode, Place};
+use crate::sessions::lock::ReleaseCause;
+use crate::state::State;
+use crate::tree::event::{Change, Event};
+use crate::tree::node::{Kind, NewNode};
 
 /// Opens a handle on a node, and creates the node if requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -234,8 +239,10 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::{Command, EndSession, SetContents, Verb};
+    use crate::names::principal::Principal;
+    use crate::sessions::session::Identity;
     use crate::testing::*;
-    use crate::{Command, EndSession, Identity, Principal, SetContents, Verb};
 
     fn close(handles: Vec<HandleId>) -> Command {
         Command::CloseHandles(CloseHandles { handles })
@@ -365,7 +372,7 @@ mod tests {
         let handle = cell.open(session, "/f");
         let write = |contents: &'static str| {
             let verb = Verb::SetContents { contents: contents.into(), if_generation: None };
-            Command::OnHandle(crate::OnHandle { handle, verb })
+            Command::OnHandle(crate::command::OnHandle { handle, verb })
         };
         assert_eq!(cell.by(session, write("y")), written(2, 2, false));
         cell.run(delete("/f")).unwrap();
@@ -393,7 +400,7 @@ mod tests {
 
     fn set_acl(text: &str, read: &str, write: &str, change_acl: &str) -> Command {
         let names = AclNames { read: read.into(), write: write.into(), change_acl: change_acl.into() };
-        Command::SetAcl(crate::SetAcl { path: path(text), names, if_generation: None })
+        Command::SetAcl(crate::command::SetAcl { path: path(text), names, if_generation: None })
     }
 
     /// A cell in which `team` may write /d, `team` and `guest` may read it, and only `boss` may change that.

@@ -5,9 +5,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::handle::{MAX_OWNER_BYTES, MAX_PERMITS};
-use crate::lock::HandleKey;
-use crate::{OpenNode, Path, Principal, Refusal, State};
+use crate::command::OpenNode;
+use crate::names::path::Path;
+use crate::names::principal::Principal;
+use crate::results::outcome::Refusal;
+use crate::sessions::handle::{MAX_OWNER_BYTES, MAX_PERMITS};
+use crate::sessions::lock::HandleKey;
+use crate::state::State;
 
 /// An option of an opening. A new one goes last, because the order is part of the durable format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,11 +90,14 @@ impl OpenOption {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::LogEntry;
-    use crate::reply::Reply;
+    use crate::command::{Command, Creation, Request};
+    use crate::encoding::batch::{BatchBuilder, LogEntry};
+    use crate::encoding::conditions::Conditions;
+    use crate::names::id::{HandleId, SessionId};
+    use crate::results::reply::Reply;
+    use crate::sessions::handle::Mode;
     use crate::state::{free_permit, owner_of};
     use crate::testing::{Cell, file, numbered, path};
-    use crate::{BatchBuilder, Command, Conditions, Creation, HandleId, Mode, Request, SessionId};
 
     /// Opens an ephemeral file by way of an encoded entry, and continues with a snapshot of the state.
     fn open(cell: &mut Cell, session: SessionId, name: &str, option: OpenOption) -> Option<HandleId> {

@@ -2,8 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::version::{EMBARGO_VERSION, LAPSE_VERSION};
-use crate::{Answer, History, Invalid, NEWEST_VERSION, Outcome, Refusal, State};
+use crate::names::history::History;
+use crate::results::invalid::Invalid;
+use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::state::State;
+use crate::version::{EMBARGO_VERSION, LAPSE_VERSION, NEWEST_VERSION};
 
 /// Raises the cell version, beginning within this entry. The leader sends it once every member supports the
 /// version: a replica that does not cannot read the entry, and stops.
@@ -50,8 +53,11 @@ impl RaiseVersion {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::{Command, Request};
+    use crate::encoding::batch::{Batch, BatchBuilder, BatchError};
+    use crate::sessions::session::Identity;
     use crate::testing::*;
-    use crate::{Batch, BatchBuilder, BatchError, Command, Identity, OLDEST_VERSION, Request};
+    use crate::version::OLDEST_VERSION;
 
     fn raise(to: u32) -> Command {
         Command::RaiseVersion(RaiseVersion { to })

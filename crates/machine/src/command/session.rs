@@ -5,14 +5,16 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::acl::Principal;
-use crate::lock::ReleaseCause;
-use crate::session::SESSIONS_SHARE;
+use crate::limits::{MAX_CLIENT_BYTES, MAX_LEASE_MS, MIN_LEASE_MS};
+use crate::names::id::{HandleId, SessionId};
+use crate::names::principal::Principal;
+use crate::results::invalid::Invalid;
+use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::sessions::lock::ReleaseCause;
+use crate::sessions::session::{SECRET_BYTES, SESSIONS_SHARE, Session};
+use crate::state::State;
 use crate::state::bookkeeping::LEAST_SESSIONS;
-use crate::{
-    Answer, Event, HandleId, Invalid, MAX_CLIENT_BYTES, MAX_LEASE_MS, MIN_LEASE_MS, Outcome, Refusal,
-    SECRET_BYTES, Session, SessionId, State,
-};
+use crate::tree::event::Event;
 
 /// Opens a session. Its identity is a key, so that a retry finds the session that the first attempt opened.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,7 +141,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Command;
+    use crate::command::Command;
     use crate::testing::*;
 
     fn end(session: SessionId) -> Command {

@@ -2,10 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::acl::AclNames;
 use crate::limits::MAX_COUNTED;
-use crate::quota::Quota;
-use crate::{Answer, Change, Event, Invalid, Outcome, Path, Refusal, State};
+use crate::names::path::Path;
+use crate::names::principal::AclNames;
+use crate::results::invalid::Invalid;
+use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::state::State;
+use crate::tree::event::{Change, Event};
+use crate::tree::quota::Quota;
 
 /// Sets the ACL names of a node. Open handles keep their rights until the leader has checked them (guarantee
 ///
@@ -61,9 +65,10 @@ impl SetQuota {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::QuotaKind;
+    use crate::command::Command;
+    use crate::results::outcome::QuotaKind;
     use crate::testing::*;
-    use crate::{Command, Quota};
+    use crate::tree::quota::Quota;
 
     fn set_quota(text: &str, nodes: Option<u64>, bytes: Option<u64>) -> Command {
         Command::SetQuota(SetQuota { path: path(text), quota: Quota { nodes, bytes } })

@@ -5,11 +5,15 @@ use serde::{Deserialize, Serialize};
 
 use std::sync::Arc;
 
-use crate::node::{Kind, NewNode, Node};
+use crate::names::path::Path;
 use crate::planted::{self, Bug};
-use crate::quota::Usage;
+use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::results::stat::NodeKind;
+use crate::state::State;
 use crate::tree::Tree;
-use crate::{Answer, Change, Event, NodeKind, Outcome, Path, Refusal, State};
+use crate::tree::event::{Change, Event};
+use crate::tree::node::{Kind, NewNode, Node};
+use crate::tree::quota::Usage;
 
 /// Maximum size of a file in bytes. Files are small on purpose (Chubby §2.2).
 pub const MAX_CONTENTS_BYTES: usize = 256 * 1024;
@@ -92,7 +96,7 @@ impl SetContents {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Command;
+    use crate::command::Command;
     use crate::testing::*;
 
     fn contents(cell: &Cell, text: &str) -> Bytes {

@@ -4,12 +4,18 @@ use std::cmp::Ordering;
 
 use serde::{Deserialize, Serialize};
 
-use crate::caller::Caller;
-use crate::planted::{self, Bug};
-use crate::{
-    Answer, Command, CreateDirectory, Delete, DeleteTree, Event, Increment, Invalid, MAX_TXN_PARTS, Outcome,
-    Path, Refusal, ResetCounter, Sequencer, SetAcl, SetContents, State, TxnPart,
+use crate::command::caller::Caller;
+use crate::command::{
+    Command, CreateDirectory, Delete, DeleteTree, Increment, ResetCounter, SetAcl, SetContents,
 };
+use crate::limits::MAX_TXN_PARTS;
+use crate::names::path::Path;
+use crate::names::sequencer::Sequencer;
+use crate::planted::{self, Bug};
+use crate::results::invalid::{Invalid, TxnPart};
+use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::state::State;
+use crate::tree::event::Event;
 
 /// Executes the operations of `then` if all guards hold, and those of `otherwise` if not. If one of them is
 /// refused, none takes effect. All changes have the same revision.
@@ -186,9 +192,10 @@ fn carry_out(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Principal;
+    use crate::command::Delete;
+    use crate::names::principal::Principal;
     use crate::testing::*;
-    use crate::{Change, Delete};
+    use crate::tree::event::Change;
 
     fn write(text: &str, contents: &'static str) -> TxnOperation {
         let contents = bytes::Bytes::from_static(contents.as_bytes());
@@ -251,7 +258,10 @@ mod tests {
         assert!(cell.told().is_empty());
         cell.run(txn(Vec::new(), vec![remove("/a"), write("/a", "y")], Vec::new())).unwrap();
         let changes: Vec<Change> = cell.told().into_iter().map(|event| event.change).collect();
-        assert_eq!(changes, [Change::Deleted, Change::Created { kind: crate::NodeKind::File }]);
+        assert_eq!(
+            changes,
+            [Change::Deleted, Change::Created { kind: crate::results::stat::NodeKind::File }]
+        );
     }
 
     /// Guarantee N-9: what a guard can look at.
@@ -306,11 +316,16 @@ mod tests {
     fn who_may_only_write_fences_its_writes() {
         let mut cell = Cell::with(&["/acl"]);
         let (ann, eve) = (Principal::named("ann").unwrap(), Principal::named("eve").unwrap());
-        let known = |principal: &Principal| crate::Identity::sessionless(principal.clone(), None);
+        let known =
+            |principal: &Principal| crate::sessions::session::Identity::sessionless(principal.clone(), None);
         cell.run(set("/acl/ann", "ann")).unwrap();
         cell.run(set("/acl/nobody", "")).unwrap();
         cell.run(set("/l", "")).unwrap();
-        let names = crate::AclNames { read: "nobody".into(), write: "ann".into(), ..Default::default() };
+        let names = crate::names::principal::AclNames {
+            read: "nobody".into(),
+            write: "ann".into(),
+            ..Default::default()
+        };
         let set_acl = SetAcl { path: path("/l"), names, if_generation: None };
         cell.run(Command::SetAcl(set_acl)).unwrap();
         let mut session_of = |principal| match cell.apply(known(principal), open_session(12_000)) {
@@ -318,8 +333,8 @@ mod tests {
             other => panic!("{other:?}"),
         };
         let (of_ann, of_eve) = (session_of(&ann), session_of(&eve));
-        let mode = crate::Mode { write: true, ..crate::Mode::default() };
-        let open = |text| crate::OpenNode {
+        let mode = crate::sessions::handle::Mode { write: true, ..crate::sessions::handle::Mode::default() };
+        let open = |text| crate::command::OpenNode {
             path: path(text),
             mode,
             create: Some(file()),
@@ -332,7 +347,7 @@ mod tests {
         let fenced = txn(vec![Guard::Held(sequencer.clone())], vec![add("/n", 1)], Vec::new());
         let tie = |handle| {
             let sequencer = Some(sequencer.clone());
-            Command::SetSequencer(crate::SetSequencer { handle, sequencer })
+            Command::SetSequencer(crate::command::SetSequencer { handle, sequencer })
         };
         let mut others = |session| opened(cell.by(session, Command::OpenNode(open("/f"))));
         let (ann_s, eve_s) = (others(of_ann), others(of_eve));
@@ -346,7 +361,7 @@ mod tests {
             cell.by(of_eve, tie(eve_s)),
             cell.by(of_ann, reading),
         ] {
-            let right = crate::Right::Read;
+            let right = crate::names::principal::Right::Read;
             assert!(
                 matches!(&refused, Err(Refusal::NotPermitted { right: it, .. }) if *it == right),
                 "{refused:?}"
@@ -396,15 +411,16 @@ mod tests {
         for (parents, again) in [(false, true), (true, true), (false, false)] {
             let mut cell = Cell::newest();
             let session = cell.open_session();
-            let acl = crate::AclNames { change_acl: "team".into(), ..Default::default() };
-            let directory = crate::Creation {
-                kind: crate::NodeKind::Directory,
+            let acl = crate::names::principal::AclNames { change_acl: "team".into(), ..Default::default() };
+            let directory = crate::command::Creation {
+                kind: crate::results::stat::NodeKind::Directory,
                 ephemeral: true,
                 acl: Some(acl.clone()),
                 ..file()
             };
-            let mode = crate::Mode { write: true, ..crate::Mode::default() };
-            let open = crate::OpenNode {
+            let mode =
+                crate::sessions::handle::Mode { write: true, ..crate::sessions::handle::Mode::default() };
+            let open = crate::command::OpenNode {
                 path: path("/d"),
                 mode,
                 create: Some(directory),

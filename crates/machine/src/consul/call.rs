@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::Entry;
 use super::sessions::{Session, Terms, Uuid};
-use crate::Path;
 use crate::keyspace::Origin;
-use crate::rejection::Rejection;
+use crate::names::path::Path;
+use crate::results::rejection::Rejection;
 
 /// A numbered operation, which is done once however often it is sent (guarantee U-1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

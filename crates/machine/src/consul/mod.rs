@@ -2,6 +2,8 @@
 //!
 //! The keys are not in etcd's keyspace, because a compaction there would lower the index of a prefix, and a live move would take
 //! them along. The table has no history, and exists only once a replica has [opened](Operation::Open) it.
+//!
+//! The table never checks an ACL or writes a file; `command/consul` does both.
 
 mod stamps;
 mod sessions;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use crate::Principal;
+use crate::names::principal::Principal;
 
 pub const MAX_SESSIONS: usize = 100_000;
 /// About how much memory a session takes besides its texts.

@@ -6,7 +6,8 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::MAX_REMEMBERED;
-use crate::{Event, Path};
+use crate::names::path::Path;
+use crate::tree::event::Event;
 
 /// The directory in the registry with a file for each node.
 pub const NODES: &str = ".nodes";

@@ -9,7 +9,9 @@ use super::keys::{Entry, Keys, Row};
 use super::sessions::{Sessions, Uuid};
 use super::stamps::Stamps;
 use crate::keyspace::Senders;
-use crate::{Change, Event, MAX_LOCK_DELAY_MS, Path};
+use crate::limits::MAX_LOCK_DELAY_MS;
+use crate::names::path::Path;
+use crate::tree::event::{Change, Event};
 
 #[derive(Clone, Debug, Default)]
 pub struct Table {

@@ -7,9 +7,10 @@ use super::keys::{Entry, Row};
 use super::sessions::{Session, Uuid};
 use super::table::Table;
 use super::{MAX_KEY_BYTES, MAX_STEPS, MAX_VALUE_BYTES};
+use crate::names::principal::Right;
 use crate::planted::{self, Bug};
-use crate::quota::Claim;
-use crate::{Refusal, Right};
+use crate::results::outcome::Refusal;
+use crate::tree::quota::Claim;
 
 /// Maximum number of keys that one transaction returns.
 const MAX_RESULTS: usize = 1_000_000;

@@ -9,7 +9,7 @@ use super::Keyspace;
 use super::auth::{Grant, ROOT, User};
 use super::error::Error;
 use super::key_range::KeyRange;
-use crate::acl::Principal;
+use crate::names::principal::Principal;
 
 /// The name of the ACL that opens the keyspace in a cell that has ACLs.
 pub const ACL: &str = "etcd";

@@ -13,12 +13,11 @@ use super::store::Store;
 use super::txn::{Applied, Context, Put, Reply, Step, Txn};
 use super::version::{KeyEvent, Version, bytes_of};
 use super::{Alarm, Import, Keyspace};
-use crate::HISTORY_VERSION;
-use crate::acl::Principal;
-use crate::embargo::Embargoes;
-use crate::mirror_table::Mirrors;
+use crate::cells::embargoes::Embargoes;
+use crate::cells::mirrors::Mirrors;
+use crate::names::principal::Principal;
 use crate::planted::{self, Bug};
-use crate::version::{EMBARGO_VERSION, LAPSE_VERSION};
+use crate::version::{EMBARGO_VERSION, HISTORY_VERSION, LAPSE_VERSION};
 
 /// How many versions one [`Operation::Upkeep`] or compaction sweeps, and how many leases the former ends.
 const SWEPT_AT_ONCE: usize = 2_000;

@@ -10,7 +10,7 @@ use super::key_range::KeyRange;
 use super::leases::{MAX_TTL, MIN_TTL};
 use super::store::Store;
 use super::version::{KeyEvent, Version, bytes_of};
-use crate::embargo::Embargoes;
+use crate::cells::embargoes::Embargoes;
 
 /// How many operations etcd accepts in a transaction by default.
 pub const MAX_CHANGES: usize = 128;

@@ -1,4 +1,4 @@
-//! Applies [embargoes](crate::embargo) to etcd's locks and elections (guarantees L-9, M-4).
+//! Applies [embargoes](crate::cells::embargoes) to etcd's locks and elections (guarantees L-9, M-4).
 //!
 //! They have no call of their own in most clients. A contender puts the key `NAME/LEASE`, and holds the lock once the older keys of
 //! that name are gone.
@@ -6,7 +6,8 @@
 use super::call::Operation;
 use super::txn::{Put, Step};
 use super::{KeyRange, Keyspace};
-use crate::embargo::{Embargo, Embargoes, Locked, longest};
+use crate::cells::embargoes::{Embargoes, Locked, longest};
+use crate::results::notice::Embargo;
 
 /// `NAME/`, if the key is that of a contender.
 pub(crate) fn lock_of(key: &[u8], lease: i64) -> Option<&[u8]> {

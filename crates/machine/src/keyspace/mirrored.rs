@@ -9,7 +9,8 @@ use super::key_range::KeyRange;
 use super::leases::{MAX_TTL, MIN_TTL};
 use super::txn::Step;
 use super::version::KeyEvent;
-use crate::mirror_table::{Mirror, Mirrors, Scope};
+use crate::cells::mirrors::{Mirror, Mirrors};
+use crate::names::scope::Scope;
 
 /// "mirror" in ASCII. Keys that have a lease at their source get this one, which never expires. A promotion finds them by
 /// it.

@@ -2,6 +2,8 @@
 //!
 //! It is part of the [`State`](crate::State) next to the tree, and has a revision of its own. A [`Call`] changes it.
 //! The reply to a call is not replicated: only the replica that sent the call computes it, into its [`Effects`].
+//!
+//! The keyspace never reads the tree. The state passes in what the ACLs and the quota allow.
 
 mod error;
 mod key_range;

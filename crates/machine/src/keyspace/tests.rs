@@ -7,8 +7,12 @@ mod formats;
 use bytes::Bytes;
 
 use super::*;
+use crate::command::{Command, Request};
+use crate::encoding::batch::Batch;
+use crate::names::principal::Principal;
+use crate::sessions::session::Identity;
+use crate::state::State;
 use crate::testing::Cell;
-use crate::{Batch, Command, Identity, Principal, Request, State};
 
 /// A state whose calls come from one sender, and a second replica that applies the same.
 struct Replicas {

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use twox_hash::XxHash3_64;
 
 use super::item::{Difference, Item};
-use crate::State;
-use crate::mirror_table::Scope;
+use crate::names::scope::Scope;
+use crate::state::State;
 
 /// Maximum number of checksums of one mirror.
 pub const MAX_BUCKETS: usize = 1 << 16;

@@ -11,9 +11,10 @@ use super::holdings::{Holder, Holding};
 use super::item::{Difference, append};
 use super::pieces::{self, PIECE_BYTES};
 use super::source::Summary;
-use crate::mirror_table::{Mirror, Pause, Scope, SourcePast};
-use crate::version::LAPSE_VERSION;
-use crate::{HISTORY_VERSION, Path};
+use crate::cells::mirrors::{Mirror, Pause, SourcePast};
+use crate::names::path::Path;
+use crate::names::scope::Scope;
+use crate::version::{HISTORY_VERSION, LAPSE_VERSION};
 
 /// Larger steps are applied on another thread, and invalidate all that is cached of the mirror.
 const SMALL_STEP_BYTES: usize = 32 << 10;

@@ -5,10 +5,12 @@
 
 use super::holdings::{Holder, Holding, Tenure};
 use super::item::range_of;
-use crate::embargo::{Cause, Embargo};
-use crate::mirror_table::Scope;
+use crate::names::principal::Principal;
+use crate::names::scope::Scope;
+use crate::results::notice::{Cause, Embargo};
+use crate::state::State;
+use crate::tree::event::Event;
 use crate::version::EMBARGO_VERSION;
-use crate::{Event, Principal, State};
 
 /// A cell that mirrors data of this one.
 #[derive(Clone, Debug, PartialEq, Eq)]

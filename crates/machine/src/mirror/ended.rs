@@ -8,10 +8,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::item::{append, range_of};
-use crate::cell_map::is_always_own;
-use crate::mirror_table::{Mirror, Scope};
+use crate::cells::map::is_always_own;
+use crate::cells::mirrors::Mirror;
+use crate::names::path::Path;
+use crate::names::principal::Principal;
+use crate::names::scope::Scope;
+use crate::state::State;
 use crate::version::LAPSE_VERSION;
-use crate::{Path, Principal, State};
 
 const RECORDS: &str = "/ls/ended/";
 /// Beyond this, the record with the lowest revision is dropped.

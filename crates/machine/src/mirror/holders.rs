@@ -4,12 +4,17 @@ use super::command::{Action, MirrorCommand};
 use super::contested_locks::Disputes;
 use super::holdings::{Declaration, Holder, Holding, Standing, Tenure};
 use super::item::append;
-use crate::cell_map::{MAX_CELLS, check_name, is_always_own};
+use crate::cells::map::{MAX_CELLS, check_name, is_always_own};
+use crate::cells::mirrors::Mirror;
 use crate::keyspace::Effects;
-use crate::mirror_table::{Mirror, Scope};
+use crate::names::path::Path;
+use crate::names::principal::Principal;
+use crate::names::scope::Scope;
 use crate::planted::{self, Bug};
+use crate::results::outcome::Refusal;
+use crate::state::State;
+use crate::tree::event::Event;
 use crate::version::LAPSE_VERSION;
-use crate::{Event, Path, Principal, Refusal, State};
 
 const RECORDS: &str = "/ls/holders/";
 /// More than a cell can have of mirrors, ended mirrors and mounts together.

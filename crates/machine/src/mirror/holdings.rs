@@ -8,10 +8,12 @@ use twox_hash::XxHash3_64;
 
 use super::ended::{End, EndedMirror};
 use super::item::append;
-use crate::cell_map::MountState;
-use crate::mirror_table::{Mirror, Scope};
-use crate::timeline::Progress;
-use crate::{Principal, State};
+use crate::cells::map::MountState;
+use crate::cells::mirrors::Mirror;
+use crate::cells::timeline::Progress;
+use crate::names::principal::Principal;
+use crate::names::scope::Scope;
+use crate::state::State;
 
 /// Data of one cell that another cell has. The order of the fields is part of the durable format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,9 +8,10 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::item::append;
-use crate::mirror_table::Mirror;
+use crate::cells::mirrors::Mirror;
+use crate::names::path::Path;
+use crate::state::State;
 use crate::version::LAPSE_VERSION;
-use crate::{Path, State};
 
 const RECORDS: &str = "/ls/mirrors/";
 

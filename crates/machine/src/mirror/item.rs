@@ -6,11 +6,16 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_STEP_BYTES, MAX_STEP_ITEMS};
+use crate::cells::mirrors::Upstream;
 use crate::keyspace::{KeyRange, Keyspace, Version};
-use crate::mirror_table::{Scope, Upstream};
-use crate::quota::{KEY_BYTES, NODE_BYTES};
+use crate::names::path::Path;
+use crate::names::principal::AclNames;
+use crate::names::scope::Scope;
+use crate::results::outcome::Refusal;
+use crate::state::State;
+use crate::tree::node::{Kind, Node};
+use crate::tree::quota::{KEY_BYTES, NODE_BYTES};
 use crate::version::LAPSE_VERSION;
-use crate::{AclNames, Kind, Node, Path, Refusal, State};
 
 /// The memory that an item takes until its step is over, without its name and value.
 const PASSING_BYTES: u64 = 128;

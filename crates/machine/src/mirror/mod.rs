@@ -2,6 +2,8 @@
 //!
 //! At the source, a [`Cursor`] yields the [`Difference`] between two states. At the target, a [`MirrorCommand`] applies
 //! it in one step. A mirror that has no cursor at its source yet sends [checksums](crate::State::mirror_checksums).
+//!
+//! Nothing here talks to another cell; `server-mirrors` carries the differences.
 
 mod item;
 mod checksums;
@@ -19,9 +21,10 @@ pub(crate) mod holders;
 #[cfg(test)]
 mod tests;
 
-pub use crate::mirror_table::{Mirror, Pause, Scope, SourcePast, Upstream};
+pub use crate::cells::mirrors::{Mirror, Pause, SourcePast, Upstream};
+pub use crate::cells::timeline::Progress;
+pub use crate::names::scope::Scope;
 pub use crate::state::NoteProgress;
-pub use crate::timeline::Progress;
 pub use checksums::MAX_BUCKETS;
 pub use command::{Action, MirrorCommand, Position};
 pub use ended::{End, EndedMirror};
@@ -32,7 +35,8 @@ pub(crate) use pieces::MAX_PIECE_BYTES;
 pub use source::{Cursor, SourceError, Summary};
 
 use self::contested_locks::may_know;
-use crate::{Principal, State};
+use crate::names::principal::Principal;
+use crate::state::State;
 
 /// Maximum number of mirrors in a cell, and of those that one mirror depends on.
 pub const MAX_MIRRORS: usize = 64;

@@ -3,8 +3,13 @@
 use std::sync::Arc;
 
 use super::item::{Content, Item, Value, malformed};
-use crate::node::NewNode;
-use crate::{Change, Event, Kind, MAX_CONTENTS_BYTES, Node, Path, Refusal, State, Usage};
+use crate::command::MAX_CONTENTS_BYTES;
+use crate::names::path::Path;
+use crate::results::outcome::Refusal;
+use crate::state::State;
+use crate::tree::event::{Change, Event};
+use crate::tree::node::{Kind, NewNode, Node};
+use crate::tree::quota::Usage;
 
 impl State {
     /// Refuses changes whose sum exceeds a quota. The states on the way may exceed it, because nobody sees them.

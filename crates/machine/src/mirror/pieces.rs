@@ -9,11 +9,13 @@ use bytes::Bytes;
 use twox_hash::XxHash3_64;
 
 use super::item::{Difference, Item, malformed};
+use crate::cells::mirrors::Upstream;
+use crate::command::MAX_CONTENTS_BYTES;
 use crate::keyspace::MAX_LARGE_CALL_BYTES;
-use crate::mirror_table::Upstream;
-use crate::rejection::Rejection;
+use crate::results::outcome::Refusal;
+use crate::results::rejection::Rejection;
+use crate::state::State;
 use crate::version::LAPSE_VERSION;
-use crate::{MAX_CONTENTS_BYTES, Refusal, State};
 
 /// The size of a piece as the leader sends it.
 pub(super) const PIECE_BYTES: usize = MAX_CONTENTS_BYTES;

@@ -11,8 +11,13 @@ use thiserror::Error;
 
 use super::checksums::{MAX_BUCKETS, keep_differing};
 use super::item::{Difference, Item, range_of};
-use crate::mirror_table::{Mirror, Scope, Upstream};
-use crate::{Extent, Node, Path, Principal, Right, State};
+use crate::cells::map::Extent;
+use crate::cells::mirrors::{Mirror, Upstream};
+use crate::names::path::Path;
+use crate::names::principal::{Principal, Right};
+use crate::names::scope::Scope;
+use crate::state::State;
+use crate::tree::node::Node;
 
 /// Why a source sends nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -5,11 +5,15 @@ use bytes::Bytes;
 use super::command::Action;
 use super::item::{Content, Difference, Item, Value, check_size, malformed};
 use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
+use crate::cells::mirrors::{Mirror, Upstream};
 use crate::keyspace::{Effects, Version};
-use crate::mirror_table::{Mirror, Scope, Upstream};
-use crate::rejection::Rejection;
+use crate::names::path::Path;
+use crate::names::scope::Scope;
+use crate::results::outcome::{QuotaKind, Refusal};
+use crate::results::rejection::Rejection;
+use crate::state::State;
+use crate::tree::event::Event;
 use crate::version::LAPSE_VERSION;
-use crate::{Event, Path, QuotaKind, Refusal, State};
 
 const MAX_TROUBLE_BYTES: usize = 1024;
 

@@ -3,12 +3,18 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::keyspace::{self, Call, Effects, KeyRange, Operation, Origin, Put, Step};
-use crate::testing::*;
-use crate::{
-    AclNames, Answer, Batch, Command, DeleteTree, Identity, MAX_CONTENTS_BYTES, Mode, OpenNode, Outcome,
-    Quota, Refusal, Request, SetAcl, SetContents, SetQuota, Txn, TxnOperation,
+use crate::command::{
+    Command, DeleteTree, MAX_CONTENTS_BYTES, OpenNode, Request, SetAcl, SetContents, SetQuota, Txn,
+    TxnOperation,
 };
+use crate::encoding::batch::Batch;
+use crate::keyspace::{self, Call, Effects, KeyRange, Operation, Origin, Put, Step};
+use crate::names::principal::AclNames;
+use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::sessions::handle::Mode;
+use crate::sessions::session::Identity;
+use crate::testing::*;
+use crate::tree::quota::Quota;
 
 mod holders;
 
@@ -145,7 +151,7 @@ fn each_step_reaches_a_state_of_the_source_with_one_revision() {
         for round in 0..2_000 {
             let name: String =
                 (0..=below(4)).map(|_| ["/s", "/s", "/s-", "/s0"][below(4) as usize]).collect();
-            let ephemeral = crate::Creation { ephemeral: true, ..file() };
+            let ephemeral = crate::command::Creation { ephemeral: true, ..file() };
             // Many of these are refused.
             let _ = match below(8) {
                 0 | 1 => pair.east.run(write(&name, round.to_string())),
@@ -284,8 +290,8 @@ fn the_place_of_a_mirror_is_kept_before_its_first_copy() {
     west.run(addition(2, &east, tree("/"), tree("/m"))).unwrap();
     assert!(matches!(west.acquire(session, old), Err(Refusal::NodeDeleted { .. })));
     assert_refused(&mut west, delete("/in"), "contains a mirror");
-    let verb = crate::Verb::Delete { if_generation: None };
-    west.by(session, Command::OnHandle(crate::OnHandle { handle: above, verb })).unwrap_err();
+    let verb = crate::command::Verb::Delete { if_generation: None };
+    west.by(session, Command::OnHandle(crate::command::OnHandle { handle: above, verb })).unwrap_err();
     assert_refused(&mut west, MirrorCommand::new(1, tree("/in/m"), Action::Promote), "no copy yet");
 }
 
@@ -462,10 +468,10 @@ fn unused_id(cell: &Cell) -> u64 {
     100 + cell.state.mirrors().count() as u64
 }
 
-fn reloaded(state: &crate::State) -> crate::State {
+fn reloaded(state: &crate::state::State) -> crate::state::State {
     let mut bytes = Vec::new();
     state.write_snapshot(&mut bytes).unwrap();
-    crate::State::read_snapshot(&mut &bytes[..]).unwrap()
+    crate::state::State::read_snapshot(&mut &bytes[..]).unwrap()
 }
 
 /// Guarantee I-4.

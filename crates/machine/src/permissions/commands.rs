@@ -3,13 +3,20 @@
 
 use super::refusals::NameUse;
 use super::{Permissions, READ, RequiredRight, WRITE};
-use crate::acl::{AclNames, Right};
+use crate::cells::map::CellMap;
 use crate::command::{
-    CreateDirectory, Delete, DeleteTree, Guard, Increment, OnHandle, OpenNode, ResetCounter, SetAcl,
+    Command, CreateDirectory, Delete, DeleteTree, Guard, Increment, OnHandle, OpenNode, ResetCounter, SetAcl,
     SetContents, SetQuota, Verb,
 };
+use crate::names::id::SessionId;
+use crate::names::path::Path;
+use crate::names::principal::{AclNames, Right};
 use crate::op::Op;
-use crate::{CellMap, Command, Handle, Identity, Invalid, Path, Refusal, SessionId, State};
+use crate::results::invalid::Invalid;
+use crate::results::outcome::Refusal;
+use crate::sessions::handle::Handle;
+use crate::sessions::session::Identity;
+use crate::state::State;
 
 /// Refuses commands that this kind of sender may not send.
 pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
@@ -124,7 +131,7 @@ impl Permissions<'_> {
                 // The leader sends the other actions.
                 None => Ok(()),
             },
-            // See `consul_rules::Rights`.
+            // See `command::consul::Rights`.
             Op::Consul(_) => Ok(()),
             // It has no effect.
             Op::MalformedMirror => Ok(()),

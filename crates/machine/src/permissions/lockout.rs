@@ -3,10 +3,13 @@
 use bytes::Bytes;
 
 use super::Permissions;
-use crate::acl::AclNames;
-use crate::acl_names::acl_file;
-use crate::acl_text::lists_anybody;
-use crate::{Invalid, Path, Refusal, State};
+use crate::names::path::Path;
+use crate::names::principal::AclNames;
+use crate::permissions::acl_names::acl_file;
+use crate::results::invalid::Invalid;
+use crate::results::outcome::Refusal;
+use crate::state::State;
+use crate::tree::acl_text::lists_anybody;
 
 /// How many ACLs are examined. No real cell has so many that list nobody and govern each other.
 const MAX_ACLS: usize = 32;

@@ -4,7 +4,11 @@
 //! The state machine checks permissions here before it applies a command, and every front reads the state
 //! through this module. The main rule: a principal that may not read a node learns only its name and kind,
 //! and only if it may read the directory of the node.
+//!
+//! Nothing here changes the state, or authenticates a caller.
 
+pub(crate) mod acl_names;
+pub(crate) mod ownership;
 mod refusals;
 mod lockout;
 mod commands;
@@ -18,8 +22,11 @@ pub(crate) use commands::check_sender;
 pub use old_names::Verdicts;
 pub use reading::Readable;
 
-use crate::acl::{AclNames, Principal, Right};
-use crate::{Node, Path, Refusal, State};
+use crate::names::path::Path;
+use crate::names::principal::{AclNames, Principal, Right};
+use crate::results::outcome::Refusal;
+use crate::state::State;
+use crate::tree::node::Node;
 
 /// From this version of the cell on, refusals of commands reveal nothing that is hidden.
 const HIDDEN_SINCE: u32 = 2;

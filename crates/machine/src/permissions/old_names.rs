@@ -1,7 +1,9 @@
 //! Names that programs may still use. They say the same as [`Permissions`](super::Permissions).
 
-use crate::acl::{AclNames, Principal, Right};
-use crate::{Path, Refusal, State};
+use crate::names::path::Path;
+use crate::names::principal::{AclNames, Principal, Right};
+use crate::results::outcome::Refusal;
+use crate::state::State;
 
 /// Decides who has which right on many nodes of one state.
 #[deprecated(note = "use `State::permissions` and `State::may`, which are as fast")]

@@ -3,12 +3,19 @@
 use std::sync::Arc;
 
 use super::{Permissions, READ};
-use crate::acl::{AclNames, Principal, Right};
+use crate::names::id::{HandleId, SessionId};
+use crate::names::path::Path;
+use crate::names::principal::{AclNames, Principal, Right};
+use crate::names::sequencer::Sequencer;
 use crate::planted::{self, Bug};
-use crate::{
-    Change, DirectoryEntry, Event, FileContents, Handle, HandleId, Lock, Node, Path, Quota, Refusal,
-    Sequencer, SessionId, Stat, State, Usage,
-};
+use crate::results::outcome::Refusal;
+use crate::results::stat::{DirectoryEntry, FileContents, Stat};
+use crate::sessions::handle::Handle;
+use crate::sessions::lock::Lock;
+use crate::state::State;
+use crate::tree::event::{Change, Event};
+use crate::tree::node::Node;
+use crate::tree::quota::{Quota, Usage};
 
 /// In a cell with ACLs, a directory with more children is not cached, because the leader checks each of them.
 const MAX_CACHED_CHILDREN: usize = 1_000;
@@ -109,7 +116,7 @@ impl<'a> Permissions<'a> {
     /// must be allowed to read all children, too.
     pub(crate) fn may_cache(&self, path: &Path) -> bool {
         // Another cell would not invalidate it.
-        if self.state.check_owned(path, crate::Extent::Children).is_err() {
+        if self.state.check_owned(path, crate::cells::map::Extent::Children).is_err() {
             return false;
         }
         if !self.state.uses_acls() {

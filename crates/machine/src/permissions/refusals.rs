@@ -1,8 +1,10 @@
 //! What a refusal reveals: nothing that its reader may not know.
 
 use super::{Permissions, Right};
-use crate::acl::AclNames;
-use crate::{Node, Path, Refusal};
+use crate::names::path::Path;
+use crate::names::principal::AclNames;
+use crate::results::outcome::Refusal;
+use crate::tree::node::Node;
 
 const ALL: [Right; 3] = [Right::Read, Right::Write, Right::ChangeAcl];
 

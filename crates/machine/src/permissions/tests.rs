@@ -1,12 +1,19 @@
 //! The rows of the table in `docs/permissions.md`.
 
 use super::*;
-use crate::testing::*;
-use crate::{
-    Answer, Change, Command, Comparison, CreateDirectory, Creation, Delete, DeleteTree, Guard, Identity,
-    Increment, Mode, NodeKind, OpenNode, Outcome, Quota, RaiseVersion, ResetCounter, Sequencer, SessionId,
-    SetAcl, SetContents, SetQuota, Txn, TxnOperation,
+use crate::command::{
+    Command, Comparison, CreateDirectory, Creation, Delete, DeleteTree, Guard, Increment, OpenNode,
+    RaiseVersion, ResetCounter, SetAcl, SetContents, SetQuota, Txn, TxnOperation,
 };
+use crate::names::id::SessionId;
+use crate::names::sequencer::Sequencer;
+use crate::results::outcome::{Answer, Outcome};
+use crate::results::stat::NodeKind;
+use crate::sessions::handle::Mode;
+use crate::sessions::session::Identity;
+use crate::testing::*;
+use crate::tree::event::Change;
+use crate::tree::quota::Quota;
 
 const READ_ONLY: Mode = Mode { read: true, write: false, change_acl: false };
 
@@ -34,7 +41,7 @@ fn delete_tree(text: &str) -> Command {
 /// A cell of the newest version in which `ann` and `ben` are in the ACLs of their names.
 fn cell() -> Cell {
     let mut cell = Cell::with(&["/acl"]);
-    cell.run(Command::RaiseVersion(RaiseVersion { to: crate::NEWEST_VERSION })).unwrap();
+    cell.run(Command::RaiseVersion(RaiseVersion { to: crate::version::NEWEST_VERSION })).unwrap();
     cell.run(set("/acl/ann", "ann")).unwrap();
     cell.run(set("/acl/ben", "ben")).unwrap();
     cell
@@ -378,7 +385,7 @@ fn the_outcomes_of_version_1_stay() {
 }
 
 fn is_nobody_left(refusal: &Refusal) -> bool {
-    matches!(refusal, Refusal::Invalid(crate::Invalid::NobodyLeft { .. }))
+    matches!(refusal, Refusal::Invalid(crate::results::invalid::Invalid::NobodyLeft { .. }))
 }
 
 /// ACL names after which nobody could ever change a node's ACL again are refused, whichever way they are set.
@@ -391,8 +398,8 @@ fn nobody_locks_everybody_out() {
     assert!(said.contains("/acl/ops lists nobody") && said.contains("write that file first"), "{said}");
     let session = cell.open_session();
     let root = cell.open(session, "/");
-    let verb = crate::Verb::SetAcl { names: ops.clone(), if_generation: None };
-    let through = cell.by(session, Command::OnHandle(crate::OnHandle { handle: root, verb }));
+    let verb = crate::command::Verb::SetAcl { names: ops.clone(), if_generation: None };
+    let through = cell.by(session, Command::OnHandle(crate::command::OnHandle { handle: root, verb }));
     assert_eq!(through.unwrap_err().to_string(), said);
     // As long as somebody can write the file, it may come later.
     cell.run(create_directory("/d")).unwrap();
@@ -427,7 +434,7 @@ fn nobody_is_locked_out_in_a_roundabout_way() {
     create("/acl/two", "", guarded_by("own")).unwrap();
     create("/f", "", guarded_by("one")).unwrap();
     let no_name = cell.refused(set_acl("/", names("", "", "a/b")));
-    assert!(matches!(no_name, Refusal::Invalid(crate::Invalid::AclName(_))));
+    assert!(matches!(no_name, Refusal::Invalid(crate::results::invalid::Invalid::AclName(_))));
 }
 
 /// The way back for whoever runs the cell: a principal that no ACL can keep out, and that no client can name.

@@ -3,7 +3,7 @@
 //! Each of them has a fixed limit too, but those limits together exceed the memory of a small replica.
 
 use super::State;
-use crate::quota::Claim;
+use crate::tree::quota::Claim;
 use crate::version::LAPSE_VERSION;
 
 /// This much is part of the memory that a replica reserves beside its data.
@@ -45,8 +45,10 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::{Command, Delete, Request, Txn, TxnOperation};
+    use crate::results::outcome::Refusal;
+    use crate::sessions::session::Identity;
     use crate::testing::{Cell, delete, increment, key, numbered, open_node, set};
-    use crate::{Command, Delete, Identity, Refusal, Request, Txn, TxnOperation};
 
     #[test]
     fn bookkeeping_and_data_share_the_capacity() {
@@ -61,7 +63,7 @@ mod tests {
         assert!(matches!(apply(Identity::Anonymous, set("/g", "")), Err(Refusal::QuotaExceeded { .. })));
         let handles =
             (1..100).take_while(|it| apply(numbered(session, *it, it - 1), open_node("/f", None)).is_ok());
-        assert_eq!(handles.count() as u64, crate::HANDLES_SHARE);
+        assert_eq!(handles.count() as u64, crate::sessions::handle::HANDLES_SHARE);
         let is_kept = |outcome| !matches!(outcome, Err(Refusal::TooManyKeys { .. }));
         let keys =
             (0..9_000).take_while(|it| is_kept(apply(key(&it.to_string()), increment("/f", 1)))).count();

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::State;
-use crate::Path;
+use crate::names::path::Path;
 
 /// How far the counts move ahead if the time of day is unknown: further than they can have grown in the entries that
 /// are lost.

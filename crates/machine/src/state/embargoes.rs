@@ -1,10 +1,11 @@
-//! Begins and ends [embargoes](crate::embargo), and tells of them.
+//! Begins and ends [embargoes](crate::cells::embargoes), and tells of them.
 
 use super::State;
-use crate::Path;
-use crate::embargo::{Cause, Embargo, HISTORY_DELAY_MS, Locked, Notice, longest};
-use crate::mirror_table::Scope;
+use crate::cells::embargoes::{HISTORY_DELAY_MS, Locked, longest};
+use crate::names::path::Path;
+use crate::names::scope::Scope;
 use crate::planted::{self, Bug};
+use crate::results::notice::{Cause, Embargo, Notice};
 use crate::version::EMBARGO_VERSION;
 
 /// A longer delay of a new history holds only for etcd's locks, because that of the tree cannot be shortened afterwards.

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::State;
+use crate::names::path::Path;
 use crate::planted::{self, Bug};
+use crate::results::outcome::Refusal;
 use crate::version::LAPSE_VERSION;
-use crate::{Path, Refusal};
 
 /// The fence is this [internal](Path::is_internal) file.
 const FENCE: &str = "/ls/fence";

@@ -1,9 +1,11 @@
 //! Using handles (guarantees H-3, H-6, L-4), and the limits on their number.
 
 use super::State;
-use crate::acl::Right;
-use crate::handle::{HANDLE_LIMIT, Handle, MAX_HANDLES_PER_SESSION, NAME_LIMIT};
-use crate::{HandleId, Node, Refusal, SessionId};
+use crate::names::id::{HandleId, SessionId};
+use crate::names::principal::Right;
+use crate::results::outcome::Refusal;
+use crate::sessions::handle::{HANDLE_LIMIT, Handle, MAX_HANDLES_PER_SESSION, NAME_LIMIT};
+use crate::tree::node::Node;
 
 /// The owner with which a handle was opened; empty if it has none.
 pub fn owner_of(state: &State, session: SessionId, id: HandleId) -> &str {
@@ -77,7 +79,9 @@ impl State {
         self.check_room_for_names(session)?;
         let all = self.handle_count() as u64;
         let own = if self.version < 2 { u64::MAX } else { mine };
-        if !HANDLE_LIMIT.admits(own, all) || (self.is_crowded() && mine >= crate::HANDLES_SHARE) {
+        if !HANDLE_LIMIT.admits(own, all)
+            || (self.is_crowded() && mine >= crate::sessions::handle::HANDLES_SHARE)
+        {
             return Err(Refusal::TooManyHandles { handles: all, whose: None });
         }
         Ok(())
@@ -101,9 +105,9 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::handle::MAX_HANDLES;
+    use crate::command::{CloseHandles, Command, EndSession};
+    use crate::sessions::handle::MAX_HANDLES;
     use crate::testing::*;
-    use crate::{CloseHandles, Command, EndSession};
 
     fn close(handles: Vec<HandleId>) -> Command {
         Command::CloseHandles(CloseHandles { handles })
@@ -123,7 +127,8 @@ mod tests {
         };
         let apply = |cell: &mut Cell, session, command| {
             let number = cell.state.session(session).map_or(1, |it| it.highest.max(it.confirmed) + 1);
-            let request = crate::Request { identity: numbered(session, number, number - 1), command };
+            let request =
+                crate::command::Request { identity: numbered(session, number, number - 1), command };
             cell.state.apply(request, cell.moment, &mut cell.events)
         };
         fill(&mut cell, mine, MAX_HANDLES_PER_SESSION);
@@ -156,18 +161,18 @@ mod tests {
         assert_eq!(kept, own.as_str().as_ptr());
         let open = |cell: &mut Cell| {
             let number = cell.state.session(session).unwrap().highest + 1;
-            let request = crate::Request {
+            let request = crate::command::Request {
                 identity: numbered(session, number, number - 1),
                 command: open_node(&long, None),
             };
             cell.state.apply(request, cell.moment, &mut cell.events)
         };
         // As if others had all of it.
-        cell.state.sessions.names += crate::MAX_HANDLE_NAMES_BYTES;
+        cell.state.sessions.names += crate::sessions::handle::MAX_HANDLE_NAMES_BYTES;
         opened(open(&mut cell));
         let refusal = Refusal::TooManyHandles { handles: 2, whose: Some(session) };
         assert_eq!(open(&mut cell), Err(refusal));
-        cell.state.sessions.names -= crate::MAX_HANDLE_NAMES_BYTES;
+        cell.state.sessions.names -= crate::sessions::handle::MAX_HANDLE_NAMES_BYTES;
         opened(open(&mut cell));
         cell.state.check_invariants().unwrap();
         let mut bytes = Vec::new();

@@ -2,16 +2,17 @@
 
 use super::State;
 use super::moving::in_charge;
-use crate::acl::Principal;
-use crate::embargo::{Cause, Embargo, Notice};
 use crate::keyspace::link::InCharge;
 use crate::keyspace::{
     ACL, Access, Call, DEFAULT_QUOTA_BYTES, Effects, Error, ImportStep, Keyspace, Operation, SINCE_VERSION,
     Sharing, Surroundings, Token,
 };
-use crate::mirror_table::Scope;
-use crate::reply::{Renewal, Reply};
-use crate::{Path, Refusal};
+use crate::names::path::Path;
+use crate::names::principal::Principal;
+use crate::names::scope::Scope;
+use crate::results::notice::{Cause, Embargo, Notice};
+use crate::results::outcome::Refusal;
+use crate::results::reply::{Renewal, Reply};
 
 /// What keeps a call of the keyspace from this cell. Its [`Error`] cannot say that, because it has only etcd's causes.
 #[derive(Clone, Debug, PartialEq, Eq)]

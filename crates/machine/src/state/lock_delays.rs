@@ -3,14 +3,18 @@
 use std::sync::Arc;
 
 use super::State;
-use crate::former_holders::LostLock;
-use crate::handle::Place;
-use crate::lock::{HandleKey, Lock};
-use crate::lock_delay::MAX_ORPHANED_DELAYS;
-use crate::mirror_table::Scope;
+use crate::limits::MAX_LEASE_MS;
+use crate::names::id::{HandleId, SessionId};
+use crate::names::path::Path;
+use crate::names::scope::Scope;
 use crate::planted::{self, Bug};
+use crate::results::outcome::Refusal;
+use crate::sessions::former_holders::LostLock;
+use crate::sessions::handle::Place;
+use crate::sessions::lock::{HandleKey, Lock};
+use crate::sessions::lock_delay::MAX_ORPHANED_DELAYS;
+use crate::tree::event::Event;
 use crate::version::LAPSE_VERSION;
-use crate::{Event, HandleId, MAX_LEASE_MS, Path, Refusal, SessionId};
 
 /// How many ended lock-delays of deleted nodes are forgotten with each command.
 const CLEARED_PER_COMMAND: usize = 16;
@@ -147,10 +151,10 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::{Command, DeleteTree, OpenNode, RaiseVersion, RevokeHandle, SetAcl};
+    use crate::names::id::{HandleId, SessionId};
+    use crate::names::principal::AclNames;
     use crate::testing::*;
-    use crate::{
-        AclNames, Command, DeleteTree, HandleId, OpenNode, RaiseVersion, RevokeHandle, SessionId, SetAcl,
-    };
 
     fn open_delayed(cell: &mut Cell, session: SessionId, text: &str) -> HandleId {
         let Command::OpenNode(open) = open_node(text, Some(file())) else { panic!("it opens") };

@@ -7,10 +7,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::{FEW_STEPS, State};
-use crate::handle::{Handle, Place};
-use crate::lock::{HandleKey, Lock, ReleaseCause, Waiter};
+use crate::names::id::{HandleId, SessionId};
+use crate::names::path::Path;
+use crate::names::sequencer::Sequencer;
 use crate::planted::{self, Bug};
-use crate::{Change, Event, HandleId, Path, Refusal, Sequencer, SessionId};
+use crate::results::outcome::Refusal;
+use crate::sessions::handle::{Handle, Place};
+use crate::sessions::lock::{HandleKey, Lock, ReleaseCause, Waiter};
+use crate::tree::event::{Change, Event};
 
 /// Maximum number of lock-delays that end in one step. The others end in the next one.
 const DELAYS_ENDED_PER_COMMAND: usize = 64;

@@ -10,9 +10,10 @@ use crate::keyspace::changes::{Change, oldest_kept};
 use crate::keyspace::link::{InCharge, Link, Phase};
 use crate::keyspace::move_cause::MoveCause;
 use crate::keyspace::{Effects, Error, KeyRange, Operation, Sharing, Totals};
-use crate::mirror_table::Scope;
+use crate::names::path::Path;
+use crate::names::scope::Scope;
+use crate::results::outcome::Refusal;
 use crate::version::EMBARGO_VERSION;
-use crate::{Path, Refusal};
 
 /// The link is this [internal](Path::is_internal) file.
 const LINK: &str = "/ls/etcd";

@@ -1,8 +1,10 @@
 //! Finds a free permit of a semaphore: a directory whose children `0`, `1` and so on are locks (guarantee L-12).
 
 use super::State;
-use crate::acl::Right;
-use crate::{HandleId, Path, Refusal, SessionId};
+use crate::names::id::{HandleId, SessionId};
+use crate::names::path::Path;
+use crate::names::principal::Right;
+use crate::results::outcome::Refusal;
 
 /// The first free permit from `start` on, in a circle. Callers that start at random seldom ask for the same one.
 pub fn free_permit(

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use super::State;
-use crate::lock::{HandleKey, ReleaseCause};
-use crate::node::Kind;
+use crate::names::path::Path;
 use crate::planted::{self, Bug};
-use crate::{Event, Path};
+use crate::sessions::lock::{HandleKey, ReleaseCause};
+use crate::tree::event::Event;
+use crate::tree::node::Kind;
 
 impl State {
     /// Closes a handle. If it held the lock, the next waiter gets that. An ephemeral node is deleted with the last

@@ -1,11 +1,11 @@
-//! Notes a start of all replicas, for clients that cannot name a [timeline](crate::timeline) (guarantee E-3), and for
+//! Notes a start of all replicas, for clients that cannot name a [timeline](crate::cells::timeline) (guarantee E-3), and for
 //! the cells and the etcd that may have taken over meanwhile (guarantees M-4, V-7).
 
 use super::State;
-use crate::SessionId;
-use crate::embargo::RESTART_WAIT_MS;
+use crate::cells::embargoes::RESTART_WAIT_MS;
+use crate::cells::timeline::{BeginTimeline, RECENT_MS, Restart};
+use crate::names::id::SessionId;
 use crate::planted::{self, Bug};
-use crate::timeline::{BeginTimeline, RECENT_MS, Restart};
 
 impl State {
     pub(crate) fn begin_timeline(&mut self, begin: BeginTimeline) {

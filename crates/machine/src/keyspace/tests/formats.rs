@@ -1,7 +1,8 @@
 //! The bytes of calls and of the keyspace in a snapshot, which the corpus of the fuzz tests keeps.
 
 use super::*;
-use crate::{BatchBuilder, RaiseVersion};
+use crate::command::RaiseVersion;
+use crate::encoding::batch::BatchBuilder;
 
 fn one_of_each() -> Vec<Operation> {
     let query = Query {
@@ -102,7 +103,7 @@ fn calls_and_snapshots_keep_their_format() {
 #[test]
 fn a_later_snapshot_reuses_the_memory_of_the_state_that_it_replaces() {
     let mut cell = Replicas::new();
-    let file = crate::Path::parse("/file").unwrap();
+    let file = crate::names::path::Path::parse("/file").unwrap();
     cell.command(crate::testing::set("/file", "contents"));
     for (key, value) in [("same", "value"), ("changed", "1"), ("changed", "2"), ("other", "")] {
         cell.put(key, value);

@@ -1,8 +1,11 @@
 //! What calls do, and who may make them.
 
 use super::*;
+use crate::command::{SetAcl, SetContents, SetQuota};
+use crate::names::principal::AclNames;
+use crate::results::outcome::Refusal;
 use crate::testing::{create_directory, path};
-use crate::{AclNames, Quota, Refusal, SetAcl, SetContents, SetQuota};
+use crate::tree::quota::Quota;
 
 fn set(name: &str, contents: &str) -> Command {
     let contents = bytes(contents);
@@ -254,14 +257,17 @@ fn a_lease_from_before_a_restore_cannot_be_renewed_and_its_keys_end_with_it() {
 #[test]
 fn a_restored_cell_delays_the_locks_of_etcd_and_a_fenced_one_all_writes() {
     let mut cell = Replicas::new();
-    cell.command(Command::RaiseVersion(crate::RaiseVersion { to: 6 }));
+    cell.command(Command::RaiseVersion(crate::command::RaiseVersion { to: 6 }));
     cell.state.delay_all_locks(None, 1);
     cell.other = cell.state.clone();
     cell.call(Operation::Grant { id: 0xab, ttl: 10 }).unwrap();
     assert_eq!(cell.refusal(all_of(vec![put("lock/ab", "", 0xab)])), Some(Error::TooManyRequests));
     cell.call(all_of(vec![put("events/1", "", 0xab)])).unwrap();
 
-    let map = crate::map_change::WriteMap { text: "self a 0\ncell b 9 b:1\n".into(), if_generation: Some(0) };
+    let map = crate::command::map_change::WriteMap {
+        text: "self a 0\ncell b 9 b:1\n".into(),
+        if_generation: Some(0),
+    };
     map.apply(&mut cell.state, &mut Vec::new()).unwrap();
     cell.state.fence_as("a");
     cell.other = cell.state.clone();
@@ -271,8 +277,13 @@ fn a_restored_cell_delays_the_locks_of_etcd_and_a_fenced_one_all_writes() {
 #[test]
 fn a_restored_cell_whose_keyspace_is_unused_takes_an_import() {
     let mut cell = Replicas::new();
-    let raise = crate::Command::RaiseVersion(crate::RaiseVersion { to: crate::HISTORY_VERSION });
-    cell.apply(&crate::Request { identity: crate::Identity::Anonymous, command: raise });
+    let raise = crate::command::Command::RaiseVersion(crate::command::RaiseVersion {
+        to: crate::version::HISTORY_VERSION,
+    });
+    cell.apply(&crate::command::Request {
+        identity: crate::sessions::session::Identity::Anonymous,
+        command: raise,
+    });
     cell.state.begin_history(7, 1_800_000_000_000).unwrap();
     cell.other = cell.state.clone();
     assert!(cell.store().revision() > 1);
@@ -284,7 +295,7 @@ fn a_restored_cell_whose_keyspace_is_unused_takes_an_import() {
 fn the_largest_call_has_a_batch_of_its_own_and_fits_into_a_snapshot() {
     let mut cell = Replicas::new();
     let request = cell.request(Operation::Step(put("a", &"x".repeat(1536 << 10), 0)));
-    let mut builder = crate::BatchBuilder::new();
+    let mut builder = crate::encoding::batch::BatchBuilder::new();
     builder.push_encoded(&request.encode().unwrap()).unwrap();
     assert!(builder.push_encoded(&cell.request(UPKEEP).encode().unwrap()).is_err());
     assert_eq!(Batch::decode(&builder.finish(1)).unwrap().requests, std::slice::from_ref(&request));

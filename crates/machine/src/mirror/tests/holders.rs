@@ -1,9 +1,9 @@
 //! Declarations of west to an east that has lost its past (guarantee M-3).
 
 use super::*;
-use crate::map_change::WriteMap;
+use crate::cells::timeline::BeginTimeline;
+use crate::command::map_change::WriteMap;
 use crate::state::LiftFence;
-use crate::timeline::BeginTimeline;
 
 mod waits;
 
@@ -38,7 +38,7 @@ fn declare(pair: &mut Pair) -> bool {
     declare_as(pair, &Principal::anonymous()).unwrap()
 }
 
-fn restore(pair: &mut Pair, backup: &crate::State, name: &str) {
+fn restore(pair: &mut Pair, backup: &crate::state::State, name: &str) {
     let mut state = backup.clone();
     state.fence_as(name);
     state.begin_history(3, NOW_MS - 1).unwrap();
@@ -52,12 +52,14 @@ fn lift(pair: &mut Pair, overrules: bool) -> bool {
 #[test]
 fn a_source_shows_a_cell_that_it_does_not_list_but_no_restore_waits_for_that() {
     let shown = |pair: &Pair| {
-        Vec::from_iter(crate::internal::followers(&pair.east.state).map(|it| (it.cell, it.scopes)))
+        Vec::from_iter(
+            crate::mirror::contested_locks::followers(&pair.east.state).map(|it| (it.cell, it.scopes)),
+        )
     };
     let mut pair = pair(tree("/s"), tree("/m"));
     assert_eq!([declare(&mut pair), declare(&mut pair)], [true, false]);
     assert_eq!(shown(&pair), [("west".to_owned(), vec![tree("/s")])]);
-    pair.east.run(crate::internal::forgetting(&pair.east.state, "west").unwrap().into()).unwrap();
+    pair.east.run(crate::mirror::holders::forgetting(&pair.east.state, "west").unwrap().into()).unwrap();
     assert!(shown(&pair).is_empty() && declare(&mut pair));
 
     let backup = pair.east.state.clone();
@@ -158,7 +160,7 @@ fn pass(cell: &mut Cell, ms: u64) {
     cell.run(Command::PassTime).unwrap();
 }
 
-fn contender(cell: &mut Cell, name: &str) -> (crate::SessionId, crate::HandleId) {
+fn contender(cell: &mut Cell, name: &str) -> (crate::names::id::SessionId, crate::names::id::HandleId) {
     cell.run(write(name, "")).unwrap();
     let session = cell.open_session();
     (session, cell.open(session, name))

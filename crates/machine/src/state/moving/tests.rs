@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::Principal;
 use crate::keyspace::changes::condensed;
 use crate::keyspace::{Call, Delete, Error, ImportStep, KeyRange, Operation, Origin, Put, Step};
+use crate::names::principal::Principal;
 use crate::testing::Cell;
 
 fn call(state: &mut State, operation: Operation) -> Result<(), Error> {
@@ -145,11 +145,11 @@ fn after_a_restart_of_all_replicas_the_cell_writes_only_once_it_has_seen_the_fen
         .into_iter()
         .for_each(|it| assert!(enter(&mut state, it)));
     for (id, after_restart) in [(1, false), (2, true)] {
-        state.begin_timeline(crate::timeline::BeginTimeline { id, after_restart });
+        state.begin_timeline(crate::cells::timeline::BeginTimeline { id, after_restart });
         assert_eq!(call(&mut state, put("a", 0)).is_err(), after_restart);
     }
     assert!(enter(&mut state, Phase::Alone) && call(&mut state, put("a", 0)).is_ok());
-    state.begin_timeline(crate::timeline::BeginTimeline { id: 3, after_restart: true });
+    state.begin_timeline(crate::cells::timeline::BeginTimeline { id: 3, after_restart: true });
     assert!(call(&mut state, put("a", 0)).is_err(), "also without a standby");
 }
 
@@ -220,7 +220,7 @@ fn a_restart_remembers_whether_the_standby_had_ended_and_ends_no_lease() {
             !was_alone
                 || take(&mut state, MoveStep::Enter { phase: Alone, revision: None, why: "lost".into() })
         );
-        state.begin_timeline(crate::timeline::BeginTimeline { id: 3, after_restart: true });
+        state.begin_timeline(crate::cells::timeline::BeginTimeline { id: 3, after_restart: true });
         state = reloaded(&state);
         assert_eq!(state.returns_alone(), was_alone);
         state.time_ms += 9_000;

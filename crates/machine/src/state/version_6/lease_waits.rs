@@ -5,10 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::forgotten_leases::{ForgottenLeases, Wait, ms_of};
-use crate::Path;
-use crate::embargo::{Cause, Embargo, HISTORY_DELAY_MS};
+use crate::cells::embargoes::HISTORY_DELAY_MS;
 use crate::keyspace::{Keyspace, Operation, Put, Step, lock_of};
-use crate::mirror_table::Scope;
+use crate::names::path::Path;
+use crate::names::scope::Scope;
+use crate::results::notice::{Cause, Embargo};
 use crate::state::State;
 
 /// The record is this [internal](Path::is_internal) file.

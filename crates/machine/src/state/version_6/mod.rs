@@ -1,6 +1,6 @@
 //! How cell version 6 withholds locks. Its log entries must keep their effect (guarantee G-10), and nothing else uses this.
 //!
-//! It stores no table of [embargoes](crate::embargo). The waits for other cells are derived from the records of holders, and
+//! It stores no table of [embargoes](crate::cells::embargoes). The waits for other cells are derived from the records of holders, and
 //! put into the table. The delays of a new history are enforced here, and are only shown as embargoes.
 
 mod forgotten_leases;
@@ -11,8 +11,9 @@ mod rollbacks;
 pub(crate) use self::forgotten_leases::ForgottenLeases;
 pub use self::rollbacks::NoteProgress;
 use super::State;
-use crate::embargo::{Cause, Embargo, Embargoes, RESTART_WAIT_MS};
-use crate::mirror_table::Scope;
+use crate::cells::embargoes::{Embargoes, RESTART_WAIT_MS};
+use crate::names::scope::Scope;
+use crate::results::notice::{Cause, Embargo};
 use crate::version::{EMBARGO_VERSION, LAPSE_VERSION};
 
 impl State {
@@ -66,7 +67,7 @@ impl State {
 
     /// For a restore, which is no log entry. The leader then raises the version, unless the operator holds it.
     pub(super) fn delay_all_locks_in_version_6(&mut self, delay_ms: Option<u64>) {
-        self.delay_locks_within(&crate::Path::root(), delay_ms);
+        self.delay_locks_within(&crate::names::path::Path::root(), delay_ms);
         self.replace_key_delays(delay_ms);
     }
 

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Path;
+use crate::cells::timeline::Progress;
+use crate::names::path::Path;
 use crate::state::State;
-use crate::timeline::Progress;
 
 const RECORDS: &str = "/ls/seen/";
 

@@ -2,10 +2,11 @@
 
 use twox_hash::XxHash3_64;
 
-use crate::Path;
-use crate::embargo::{Cause, Embargo, HISTORY_DELAY_MS};
-use crate::lock_delay::MAX_ORPHANED_DELAYS;
-use crate::mirror_table::Scope;
+use crate::cells::embargoes::HISTORY_DELAY_MS;
+use crate::names::path::Path;
+use crate::names::scope::Scope;
+use crate::results::notice::{Cause, Embargo};
+use crate::sessions::lock_delay::MAX_ORPHANED_DELAYS;
 use crate::state::State;
 use crate::state::embargoes::MAX_TREE_DELAY_MS;
 

@@ -1,7 +1,7 @@
 //! Each wait has an end and a reason (guarantees L-9, L-10, L-11, M-4, M-5).
 
 use super::*;
-use crate::embargo::Cause;
+use crate::results::notice::Cause;
 use crate::state::{Obstacle, notice_at, notices, obstacle};
 
 /// Whether a contender with this time to live may put its key.
@@ -18,7 +18,7 @@ fn causes(cell: &Cell) -> Vec<(Cause, Option<u64>)> {
 
 fn raise(cell: &mut Cell) {
     cell.state = reloaded(&cell.state);
-    cell.run(Command::RaiseVersion(crate::RaiseVersion { to: 7 })).unwrap();
+    cell.run(Command::RaiseVersion(crate::command::RaiseVersion { to: 7 })).unwrap();
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn a_silent_mirror_delays_locks_for_less_than_ten_seconds_and_only_if_it_is_list
             pass(&mut pair.east, 250);
             pair.east.release(session, handle).unwrap();
             assert!(causes(&pair.east).is_empty());
-            assert!(crate::internal::followers(&pair.east.state).all(|it| it.is_unheard));
+            assert!(crate::mirror::contested_locks::followers(&pair.east.state).all(|it| it.is_unheard));
         }
     }
 }
@@ -181,7 +181,7 @@ fn a_lock_that_has_moved_has_a_higher_instance_and_names_no_cell() {
         pair.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms: Some(0), end }).unwrap();
         let (west, lock) = (reloaded(&pair.west.state), path(&format!("{target}/a")));
         assert!(west.node(&lock).unwrap().instance > pair.east.state.tree.instances + 1_000_000);
-        assert_eq!(crate::internal::has_moved(&west, &lock), has_moved);
+        assert_eq!(crate::state::counts::has_moved(&west, &lock), has_moved);
         assert!(can_lock(&mut pair.west, lock.as_str()));
     }
 }

@@ -1,0 +1,222 @@
+//! The principals of each ACL. The files in `/acl` are parsed when they change, and not for each node that
+//! they govern.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::OrdMap;
+
+use crate::names::path::Path;
+use crate::names::principal::{ACL_DIRECTORY, EVERYBODY, Principal};
+use crate::tree::acl_text::{for_each_name, lists_anybody, text_lines};
+use crate::tree::node::Kind;
+
+/// The file in `/acl` whose lines begin with the ids of revoked tokens.
+pub(crate) const REVOKED_TOKENS: &str = "revoked-tokens";
+
+/// A file that lists principals.
+#[derive(Clone, Debug)]
+struct AclFile {
+    contents: Bytes,
+    /// Start and end of each line, sorted by the text of the lines.
+    lines: Vec<(u32, u32)>,
+    /// Further names that the file lists under the rules of version 2, sorted: see [`for_each_name`].
+    more: Vec<Box<str>>,
+    lists_anybody: bool,
+    /// For [`REVOKED_TOKENS`], the ids in it, sorted.
+    tokens: Vec<u128>,
+}
+
+impl AclFile {
+    fn read(contents: &Bytes) -> AclFile {
+        let start = contents.as_ptr() as usize;
+        let lines =
+            contents.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
+        let mut lines: Vec<(u32, u32)> = lines
+            .map(|line| {
+                // A file has at most MAX_CONTENTS_BYTES, which fits.
+                let from = line.as_ptr() as usize - start;
+                (from as u32, (from + line.len()) as u32)
+            })
+            .collect();
+        lines.sort_unstable_by_key(|line| text(contents, *line));
+        lines.dedup_by_key(|line| text(contents, *line));
+        lines.shrink_to_fit();
+        let lists_anybody = lists_anybody(contents);
+        let mut file = AclFile {
+            contents: contents.clone(),
+            lines,
+            more: Vec::new(),
+            lists_anybody,
+            tokens: Vec::new(),
+        };
+        let mut more = Vec::new();
+        for_each_name(contents, |name| {
+            if !file.has_line(name) {
+                more.push(Box::from(name));
+            }
+        });
+        more.sort_unstable();
+        file.more = more;
+        file
+    }
+
+    fn has(&self, name: &str, version: u32) -> bool {
+        let reads_any_text = version >= 2;
+        self.has_line(name)
+            || (reads_any_text && self.more.binary_search_by(|more| (**more).cmp(name)).is_ok())
+    }
+
+    fn has_line(&self, line: &str) -> bool {
+        self.lines.binary_search_by_key(&line.as_bytes(), |line| text(&self.contents, *line)).is_ok()
+    }
+}
+
+fn text(contents: &Bytes, (from, to): (u32, u32)) -> &[u8] {
+    &contents[from as usize..to as usize]
+}
+
+/// All files in `/acl`, by name.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AclFiles(OrdMap<Arc<str>, Arc<AclFile>>);
+
+impl AclFiles {
+    /// A node was created or written.
+    pub(crate) fn wrote(&mut self, path: &Path, kind: &Kind) {
+        if let (Some(name), Kind::File(file)) = (name(path), kind) {
+            let mut read = AclFile::read(file.contents());
+            if name == REVOKED_TOKENS {
+                read.tokens = token_ids(file.contents());
+            }
+            self.0.insert(Arc::from(name), Arc::new(read));
+        }
+    }
+
+    /// A node was deleted.
+    pub(crate) fn removed(&mut self, path: &Path) {
+        if let Some(name) = name(path) {
+            self.0.remove(name);
+        }
+    }
+
+    /// Whether an ACL lists a principal. An ACL without a file allows nobody.
+    pub(crate) fn allows(&self, principal: &Principal, acl: &str, version: u32) -> bool {
+        let known = !principal.name().is_empty();
+        let allows = |file: &Arc<AclFile>| {
+            file.has(EVERYBODY, version) || (known && file.has(principal.name(), version))
+        };
+        self.0.get(acl).is_some_and(allows)
+    }
+
+    pub(crate) fn is_revoked(&self, token: &[u8; 16]) -> bool {
+        let file = self.0.get(REVOKED_TOKENS);
+        file.is_some_and(|file| file.tokens.binary_search(&u128::from_be_bytes(*token)).is_ok())
+    }
+
+    /// Whether an ACL lists any principal at all.
+    pub(crate) fn lists_anybody(&self, acl: &str) -> bool {
+        self.0.get(acl).is_some_and(|file| file.lists_anybody)
+    }
+}
+
+fn token_ids(contents: &[u8]) -> Vec<u128> {
+    let is_id = |word: &&str| word.len() == 32 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let id = |line: &String| u128::from_str_radix(line.split_whitespace().next().filter(is_id)?, 16).ok();
+    let mut ids: Vec<u128> = text_lines(contents).iter().filter_map(id).collect();
+    ids.sort_unstable();
+    ids
+}
+
+/// The name of the ACL whose file this is.
+fn name(path: &Path) -> Option<&str> {
+    let within = path.as_str().strip_prefix(ACL_DIRECTORY)?.strip_prefix('/')?;
+    (!within.contains('/')).then_some(within)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::names::principal::{AclNames, Right};
+    use crate::state::State;
+    use crate::testing::*;
+
+    fn allows(state: &State, acl: &str, who: &str) -> bool {
+        let principal = Principal::named(who).unwrap_or_default();
+        let names = AclNames { read: acl.into(), ..AclNames::default() };
+        state.may(&principal, &names, Right::Read)
+    }
+
+    /// Guarantee A-1: the lines of a file, whatever stands around them; and only those of a file right in `/acl`.
+    #[test]
+    fn a_file_s_lines_are_its_principals() {
+        let mut cell = Cell::with(&["/acl", "/acl/d", "/other"]);
+        for (text, contents) in [
+            ("/acl/team", "bob\r\n\n  ann \n# eve\nbob\nzoe smith"),
+            ("/acl/all", "x\n*"),
+            ("/acl/empty", ""),
+            ("/acl/d/team", "eve"),
+            ("/other/o", "eve"),
+        ] {
+            cell.run(set(text, contents)).unwrap();
+        }
+        for (acl, who, expected) in [
+            ("team", "ann", true),
+            ("team", "bob", true),
+            ("team", "zoe smith", true),
+            ("team", "zoe", false),
+            ("team", "eve", false),
+            ("team", "", false),
+            ("all", "", true),
+            ("all", "eve", true),
+            ("empty", "", false),
+            ("empty", "ann", false),
+            ("d", "eve", false),
+            ("d/team", "eve", false),
+            ("o", "eve", false),
+            ("none", "ann", false),
+            ("", "", true),
+        ] {
+            assert_eq!(allows(&cell.state, acl, who), expected, "{acl}: {who}");
+        }
+    }
+
+    /// A check searches the parsed lines, and never the contents.
+    #[test]
+    fn a_file_is_parsed_only_when_it_changes() {
+        let mut cell = Cell::with(&["/acl"]);
+        cell.run(set("/acl/team", "ann")).unwrap();
+        Arc::make_mut(cell.state.tree.acls.0.get_mut("team").unwrap()).lines.clear();
+        assert!(!allows(&cell.state, "team", "ann"));
+        cell.run(set("/acl/team", "ann")).unwrap();
+        assert!(allows(&cell.state, "team", "ann"));
+    }
+
+    /// What counts is the file as it is now, also if it comes out of a snapshot, and after a transaction that was refused.
+    #[test]
+    fn a_changed_file_counts_at_once() {
+        let mut cell = Cell::with(&["/acl"]);
+        cell.run(set("/acl/team", "ann")).unwrap();
+        cell.run(set("/acl/team", "bob")).unwrap();
+        assert!(allows(&cell.state, "team", "bob") && !allows(&cell.state, "team", "ann"));
+        let remove = |text| {
+            crate::command::TxnOperation::Delete(crate::command::Delete {
+                path: path(text),
+                if_generation: None,
+            })
+        };
+        let then = vec![remove("/acl/team"), remove("/none")];
+        cell.refused(crate::command::Command::Txn(crate::command::Txn {
+            guards: Vec::new(),
+            then,
+            otherwise: Vec::new(),
+        }));
+        let mut bytes = Vec::new();
+        cell.state.write_snapshot(&mut bytes).unwrap();
+        let restored = State::read_snapshot(&mut &bytes[..]).unwrap();
+        assert!(allows(&cell.state, "team", "bob") && allows(&restored, "team", "bob"));
+        cell.run(delete("/acl/team")).unwrap();
+        assert!(!allows(&cell.state, "team", "bob"));
+        cell.run(create_directory("/acl/team")).unwrap();
+        assert!(!allows(&cell.state, "team", "bob"));
+    }
+}
