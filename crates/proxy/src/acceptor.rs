@@ -13,11 +13,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
+use crate::downstream::proxy_protocol::{self, Ends};
 use crate::options::Listener;
-use crate::proxy_protocol::{self, Ends};
 use crate::request::client::ConnectionSlot;
 use crate::request::{connection, tcp};
-use crate::router::Router;
+use crate::routing::router::Router;
 use crate::settings::Mode;
 use crate::shared::Permit;
 use crate::stage::{Stage, reached};

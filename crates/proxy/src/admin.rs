@@ -18,11 +18,11 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::acceptor;
-use crate::catalog::Condition;
 use crate::metrics::Figures;
 use crate::request::error_response::text_response as text;
 use crate::request::response_body::ResponseBody;
-use crate::router::Router;
+use crate::routing::catalog::Condition;
+use crate::routing::router::Router;
 use crate::shared::Shared;
 use crate::stage::{Stage, reached};
 

@@ -13,8 +13,8 @@ use rustls::sign::CertifiedKey;
 use x509_parser::extensions::GeneralName;
 use x509_parser::objects::{oid_registry, oid2abbrev};
 
-use crate::clock::time_of_day;
 use crate::metrics::CertificateFigures;
+use crate::time::clock::time_of_day;
 
 /// The names of a certificate and its key in a subfolder, as certbot and Kubernetes write them.
 const IN_SUBFOLDERS: [(&str, &str); 2] = [("fullchain.pem", "privkey.pem"), ("tls.crt", "tls.key")];

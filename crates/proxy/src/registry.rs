@@ -13,8 +13,8 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::doubts;
 use crate::upstream::directory::{Upstream, Upstreams};
+use crate::upstream::doubts;
 
 /// The time limit for looking up a host name.
 const LOOK_UP_LIMIT: Duration = Duration::from_secs(2);

@@ -7,13 +7,13 @@ use bramah_balance::RandomSource;
 use tokio::sync::watch;
 
 use crate::access_log::AccessLog;
-use crate::clock::Clock;
 use crate::metrics::Counts;
 use crate::options::{Listener, Options};
 use crate::passwords::Passwords;
 use crate::settings::Settings;
 use crate::stage::Stage;
 use crate::store::Store;
+use crate::time::clock::Clock;
 use crate::tls::{Tls, TlsError};
 
 /// What all workers share, except for the list of instances, which `upstream::directory` keeps.

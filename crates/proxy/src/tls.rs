@@ -236,7 +236,7 @@ pub(crate) async fn watch_expiry(tls: Arc<Tls>, mut stage: watch::Receiver<Stage
     while tls.acceptor().is_some() {
         let expiring = tls.certificates.figures().into_iter().filter(|it| it.expiring);
         let now = BTreeSet::from_iter(
-            expiring.map(|it| (it.name, it.expires, it.expires <= crate::clock::time_of_day())),
+            expiring.map(|it| (it.name, it.expires, it.expires <= crate::time::clock::time_of_day())),
         );
         for (name, expires, has_expired) in now.difference(&told) {
             let at = humantime::format_rfc3339_seconds(

@@ -4,13 +4,13 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use crate::clock::Clock;
 use crate::downstream::connection_state::ConnectionState;
 use crate::failure_log::FailureLog;
 use crate::metrics::Counts;
 use crate::shared::Shared;
 use crate::stage::Stage;
-use crate::timer::Timers;
+use crate::time::clock::Clock;
+use crate::time::timer::Timers;
 
 /// What the tasks of one worker use together. Workers meet only in [`Shared`].
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use bramah_machine::keyspace::{Call, Effects, Operation, Origin};
 use bramah_machine::{Batch, Command, Identity, NEWEST_VERSION, RaiseVersion, Request, State};
 use bytes::Bytes;
 
-use crate::translate;
+use crate::messages::translate;
 
 #[test]
 fn etcd_requests() {

@@ -23,41 +23,23 @@
 
 mod options;
 mod caller;
-mod failures;
+mod messages;
 mod audit;
-mod writer;
-mod exchange;
-mod pieces;
+mod writes;
 mod watch;
 mod keep_alives;
-mod lease_pacing;
-mod write_delay;
-mod room;
 mod passwords;
 mod linked;
 mod service;
-mod door;
-mod translate;
 mod moving;
-mod long_responses;
-mod listed;
-mod kv;
-mod watches;
-mod leases;
-mod elections;
-mod auth;
-mod cluster;
-mod snapshot;
-mod maintenance;
-mod dispatch;
-mod grpc;
+mod api;
+mod entry;
 mod upkeep;
-mod interfaces;
 mod start;
 #[cfg(test)]
 mod fuzz;
 #[cfg(test)]
 mod limit_tests;
 
-pub use interfaces::EtcdFront;
+pub use entry::interfaces::EtcdFront;
 pub use options::{EtcdOptions, limit_history};

@@ -15,10 +15,10 @@ use tempfile::TempDir;
 use tokio::time::{Instant, advance, sleep, timeout};
 
 use crate::caller::Caller;
-use crate::exchange::Answer;
 use crate::keep_alives::Turn;
+use crate::messages::exchange::Answer;
+use crate::messages::pieces::Pieces;
 use crate::options::EtcdOptions;
-use crate::pieces::Pieces;
 use crate::service::{Etcd, Handler};
 use crate::watch::{Content, WatchOptions};
 

@@ -27,16 +27,16 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::caller::Caller;
-use crate::exchange::Answer;
-use crate::failures;
 use crate::keep_alives::KeepAlives;
-use crate::lease_pacing::LeasePacing;
 use crate::linked::Linked;
+use crate::messages::exchange::Answer;
+use crate::messages::failures;
 use crate::options::EtcdOptions;
-use crate::room::{Fit, fit};
 use crate::watch::Hub;
-use crate::write_delay::WriteDelay;
-use crate::writer::{Sent, Writer};
+use crate::writes::lease_pacing::LeasePacing;
+use crate::writes::room::{Fit, fit};
+use crate::writes::write_delay::WriteDelay;
+use crate::writes::writer::{Sent, Writer};
 
 /// How many leases are granted or revoked at the same time. Others wait for their turn, so that writes do not wait for them.
 const LEASE_CHANGES: usize = 128;

@@ -8,7 +8,7 @@ use bramah_server_front::calls::Front;
 use bramah_server_front::dialer::Dialer;
 use bramah_server_front::overview::Overview;
 
-use crate::interfaces::EtcdFront;
+use crate::entry::interfaces::EtcdFront;
 use crate::moving::carry_out_move;
 use crate::options::EtcdOptions;
 use crate::service::Etcd;

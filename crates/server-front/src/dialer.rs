@@ -17,8 +17,8 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::Channel;
 
-use crate::encryption::is_loopback;
 use crate::translate::{invalid, unavailable};
+use crate::transport::encryption::is_loopback;
 
 const TIMEOUTS: Timeouts = Timeouts {
     connect: Duration::from_secs(2),

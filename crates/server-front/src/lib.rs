@@ -18,36 +18,28 @@ pub mod identity;
 pub mod admission;
 pub mod backups;
 pub mod audit;
-pub mod encryption;
+mod transport;
 pub mod warnings;
 pub mod metrics;
-pub mod keep_alive_batcher;
-pub mod numbered_calls;
-pub mod expiry;
-pub mod expected_cell;
 pub mod dns_directory;
-pub mod connection;
-pub mod protocol;
 pub mod pinned;
 pub mod translate;
-pub mod watch_start;
-pub mod observer;
-mod batcher;
 pub mod members;
 pub mod status;
-pub mod opening;
-mod session_addresses;
+mod sessions;
 pub mod calls;
-pub mod other_sessions;
-pub mod grpc_callers;
 pub mod overview;
 pub mod dialer;
-pub mod etcd;
-pub mod mirrors;
+mod bridges;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod fuzz;
+
+pub use bridges::{etcd, mirrors};
+pub use calls::{grpc_callers, numbered_calls, observer, other_sessions};
+pub use sessions::{expiry, keep_alive_batcher, opening, watch_start};
+pub use transport::{connection, encryption, expected_cell, protocol};
 
 use std::time::Duration;
 

@@ -11,10 +11,10 @@ use tokio::sync::watch;
 
 use crate::admission::Admission;
 use crate::calls::Front;
-use crate::connection::{Connection, Entrance};
+use crate::calls::observer::Observer;
 use crate::identity::authenticator::{Authenticator, Identity, Policy};
-use crate::observer::Observer;
 use crate::status::StatusSources;
+use crate::transport::connection::{Connection, Entrance};
 
 /// A cell of one replica, which leads.
 pub async fn alone(folder: &Path) -> Cell {

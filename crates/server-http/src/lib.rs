@@ -6,8 +6,8 @@
 //!
 //! `router` finds the route, identifies the caller, throttles a client that exceeds its rate,
 //! and restricts cross-origin requests. The handler builds the operation that a gRPC client would send, and
-//! `server-front/calls.rs` executes it. Both protocols therefore have the same permissions, errors, metrics
-//! and audit log. Unary calls that arrive together are submitted as one batch (`server-front/batcher.rs`).
+//! `server-front/calls/mod.rs` executes it. Both protocols therefore have the same permissions, errors, metrics
+//! and audit log. Unary calls that arrive together are submitted as one batch (`server-front/calls/batcher.rs`).
 //! For locks, the replica takes the steps of the client library (`api/handles.rs`).
 //!
 //! The dashboard uses only this API. For its overview, each replica asks the others for their status once a

@@ -14,8 +14,8 @@ use http_body_util::{BodyExt, Full, Limited};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use parking_lot::Mutex;
 
-use crate::clock::time_of_day;
-use crate::term::uptime;
+use crate::leadership::term::uptime;
+use crate::time::clock::time_of_day;
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);

@@ -27,9 +27,9 @@ pub use self::authority::Acme;
 pub(crate) use self::authority::Authority;
 use self::steps::Orderer;
 use self::trouble::Trouble;
-use crate::catalog::Catalog;
-use crate::clock::time_of_day;
+use crate::routing::catalog::Catalog;
 use crate::store::Store;
+use crate::time::clock::time_of_day;
 
 /// How often the records are checked for what is due.
 const TICK: Duration = Duration::from_millis(500);

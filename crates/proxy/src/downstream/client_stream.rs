@@ -10,9 +10,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 use super::connection_state::ConnectionState;
-use crate::idle_timeout::IdleTimeout;
 use crate::message::framing::Validator;
 use crate::stream::Stream;
+use crate::time::idle_timeout::IdleTimeout;
 
 /// A client's connection. It records in the [`ConnectionState`] when bytes move, and passes what the client sends to
 /// the validator.
@@ -282,7 +282,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::clock::Clock;
+    use crate::time::clock::Clock;
 
     const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
 

@@ -8,9 +8,9 @@ use bramah_balance::Time;
 use futures_util::task::AtomicWaker;
 
 use super::interim::InterimResponses;
-use crate::clock::Clock;
 use crate::message::framing::FramingError;
 use crate::settings::Times;
+use crate::time::clock::Clock;
 
 /// The state of one connection. Only one thread writes to it, so `Relaxed` is enough.
 #[derive(Debug)]

@@ -15,8 +15,8 @@ use super::client::{Client, InFlight};
 use super::error_response::ErrorResponse;
 use super::forward::{Plan, UpstreamResponse, forward};
 use super::routing;
-use crate::active_route::ActiveRoute;
 use crate::message::head::{self, Host, PresentHeaders};
+use crate::routing::active_route::ActiveRoute;
 
 const USER: HeaderName = HeaderName::from_static("x-forwarded-user");
 const METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");

@@ -3,8 +3,8 @@
 use http::HeaderMap;
 use http::header::SET_COOKIE;
 
-use crate::active_route::ActiveRoute;
 use crate::message::head;
+use crate::routing::active_route::ActiveRoute;
 
 /// The oldest is dropped, because nothing tells that an instance is gone for good.
 const MAX_TOKENS: usize = 16;

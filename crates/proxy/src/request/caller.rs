@@ -8,9 +8,9 @@ use bramah_routes::internal::{Placeholder, fill};
 use http::{HeaderMap, HeaderValue};
 
 use super::client::Client;
-use crate::active_route::ActiveRoute;
 use crate::message::head::Host;
 use crate::message::origin::{FORWARDED_PROTO, Origin, REAL_IP, address_text, client_behind};
+use crate::routing::active_route::ActiveRoute;
 
 pub(super) struct Caller<'a> {
     client: &'a Client,

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use crate::access_log::Entry;
 use crate::downstream::connection_state::ConnectionState;
 use crate::message::head::Host;
-use crate::router::Router;
+use crate::routing::router::Router;
 use crate::shared::Permit;
 use crate::upstream::endpoint::Endpoint;
 use crate::worker::Worker;

@@ -26,7 +26,7 @@ use crate::downstream::connection_state::{ConnectionState, Notice, Overdue};
 use crate::executor::BoxingExecutor;
 use crate::message::framing::Validator;
 use crate::message::origin::address_text;
-use crate::router::Router;
+use crate::routing::router::Router;
 use crate::settings::{Settings, Times};
 use crate::stage::{Stage, reached};
 use crate::stream::Stream;

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::gate::Gate;
+use crate::leadership::gate::Gate;
 
 const READ_BYTES: usize = 32 * 1024;
 

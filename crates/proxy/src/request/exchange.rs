@@ -23,14 +23,14 @@ use super::forward::{self, Plan};
 use super::response_body::{Recipient, RelayedBody, ResponseBody, is_failure_of_grpc};
 use super::{affinity, compression, routing, tunnel};
 use crate::access_log;
-use crate::active_route::ActiveRoute;
-use crate::idle_timeout::IdleTimeout;
 use crate::message::head::{self, Host, PresentHeaders};
 use crate::message::origin::{CLIENT_SUBJECT, Forwarded};
+use crate::routing::active_route::ActiveRoute;
 use crate::settings::{HashBy, UpstreamHttp};
 use crate::shared::Permit;
 use crate::stage::Stage;
 use crate::store::Store;
+use crate::time::idle_timeout::IdleTimeout;
 use crate::upstream::directory::source_key;
 use crate::upstream::request_body::{BodyLimits, BodyProgress, ReplayableBody, SharedBody};
 

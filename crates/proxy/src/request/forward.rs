@@ -15,9 +15,9 @@ use tokio::time::Instant;
 
 use super::client::{Client, InFlight};
 use super::error_response::ErrorResponse;
-use crate::active_route::ActiveRoute;
 use crate::downstream::interim::InterimResponses;
 use crate::message::origin::{Forwarded, SEQUENCER};
+use crate::routing::active_route::ActiveRoute;
 use crate::upstream::active_call::ActiveCall;
 use crate::upstream::directory::Directory;
 use crate::upstream::endpoint::{Endpoint, SendError};

@@ -13,7 +13,7 @@ use http_body::{Body, Frame, SizeHint};
 use super::client::InFlight;
 use super::gzip::Gzip;
 use crate::downstream::connection_state::{ConnectionState, Term};
-use crate::idle_timeout::IdleTimeout;
+use crate::time::idle_timeout::IdleTimeout;
 use crate::upstream::active_call::ActiveCall;
 use crate::upstream::request_body::BodyProgress;
 use crate::upstream::response_body::{ResponseBodyError, ResponseError, UpstreamBody};

@@ -8,10 +8,10 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Uri, reques
 use super::caller::Caller;
 use super::error_response::{ErrorResponse, page_response};
 use super::response_body::ResponseBody;
-use crate::active_route::ActiveRoute;
 use crate::message::head::Host;
 use crate::message::origin::{Forwarded, PREFIX, REAL_IP};
-use crate::router::Router;
+use crate::routing::active_route::ActiveRoute;
+use crate::routing::router::Router;
 
 pub(super) fn target(head: &request::Parts) -> &str {
     head.uri.path_and_query().map_or("/", PathAndQuery::as_str)

@@ -19,9 +19,9 @@ use super::leaders::Leaders;
 use super::state::{self, Saved};
 use super::wanted::{SourceError, Wanted};
 use crate::acme::{self, Authority};
-use crate::catalog::{Catalog, Condition};
+use crate::leadership::term::uptime;
+use crate::routing::catalog::{Catalog, Condition};
 use crate::store::Store;
-use crate::term::uptime;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How often the age is updated, and changes are saved.

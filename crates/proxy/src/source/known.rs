@@ -9,9 +9,9 @@ use bramah_routes::{Backend, Table, host_and_port};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::catalog::Catalog;
+use crate::leadership::term::Term;
 use crate::registry::{Lister, ResolvedNames, name_of, upstreams_of};
-use crate::term::Term;
+use crate::routing::catalog::Catalog;
 use crate::upstream::directory::{Listed, Upstreams};
 
 /// A client gets no events for what it may not read, and none when an ACL's file changes. So tables and elections are also read this often.

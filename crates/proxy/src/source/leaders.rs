@@ -4,7 +4,7 @@
 //! to a new leader only that long after it has heard of it. By then every strict proxy has stopped forwarding to the old one, whether
 //! it was cut off, paused or just slow. This needs no lock-delay, and only clocks that run at about the same rate.
 //!
-//! While the trust has lapsed, the [gate](crate::gate) holds the bytes back. They go on if the cell confirms the same term.
+//! While the trust has lapsed, the [gate](crate::leadership::gate) holds the bytes back. They go on if the cell confirms the same term.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::known::{CONFIRM_EVERY, Confirmations, Knowledge, learn};
-use crate::term::{Term, Uptime};
+use crate::leadership::term::{Term, Uptime};
 
 /// It outlasts a change of the cell's own leader.
 const TRUST: Duration = Duration::from_secs(2);

@@ -24,8 +24,8 @@ pub use self::leaders::StrictLeader;
 use self::state::Saved;
 pub use self::wanted::{SourceError, SourceOptions, Wanted};
 use crate::acme::Authority;
-use crate::catalog::{Catalog, Condition};
 use crate::registry::{self, ResolvedNames};
+use crate::routing::catalog::{Catalog, Condition};
 use crate::store::Store;
 use crate::upstream::directory::{Listed, Upstreams};
 

@@ -11,8 +11,8 @@ use bramah_client::discovery::{Instance, Registered, Snapshot};
 use serde::{Deserialize, Serialize};
 
 use super::known::Known;
+use crate::leadership::term::Term;
 use crate::private_file;
-use crate::term::Term;
 
 /// The contents of a state file. Its modification time says when the cell last confirmed them.
 #[derive(Serialize, Deserialize)]

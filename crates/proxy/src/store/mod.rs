@@ -22,7 +22,7 @@ pub use self::sealing::{StoreKey, opens, seal_files};
 pub(crate) use self::sealing::{chain_of, stored};
 use self::shelf::{Records, Shelf};
 use crate::certificates::Certificates;
-use crate::clock::time_of_day;
+use crate::time::clock::time_of_day;
 
 /// A client gets no events for what it may not read.
 const READ_EVERY: Duration = Duration::from_secs(30);

@@ -27,11 +27,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) use self::socket::listen;
 use self::socket::{Socket, Source};
-use crate::idle_timeout::IdleTimeout;
 use crate::metrics::Counts;
 use crate::settings::HashBy;
 use crate::shared::Permit;
 use crate::stage::{Stage, reached};
+use crate::time::idle_timeout::IdleTimeout;
 use crate::upstream::active_call::ActiveCall;
 use crate::upstream::directory::{Directory, source_key};
 use crate::worker::Worker;

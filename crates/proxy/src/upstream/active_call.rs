@@ -10,7 +10,7 @@ use bramah_balance::{Call, Outcome, Time};
 
 use super::endpoint::Endpoint;
 use super::response_body::{ResponseBodyError, UpstreamBody};
-use crate::gate::Gate;
+use crate::leadership::gate::Gate;
 use crate::worker::Worker;
 
 /// A call at an instance. If it is dropped before its end, the client has given it up.

@@ -13,10 +13,10 @@ use fnv::FnvHashMap;
 use parking_lot::Mutex;
 
 use super::endpoint::{Endpoint, Treatment};
+use crate::leadership::term::Term;
 use crate::metrics::InstanceFigures;
 use crate::settings::PolicyKind;
 use crate::shared::Shared;
-use crate::term::Term;
 
 /// All instances of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

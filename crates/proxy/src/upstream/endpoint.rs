@@ -21,13 +21,13 @@ use super::http1::{self, Connection, RequestHead};
 use super::http2::{self, SharedConnection};
 use super::request_body::{RequestBody, SharedBody};
 use super::response_body::{ResponseError, UpstreamBody};
-use crate::doubts;
-use crate::gate::Gate;
+use crate::leadership::gate::Gate;
+use crate::leadership::term::Term;
 use crate::metrics::EndpointCounts;
 use crate::shared::Shared;
 use crate::stream::Stream;
-use crate::term::Term;
 use crate::tls::Security;
+use crate::upstream::doubts;
 use crate::worker::Worker;
 
 /// How the instances of a target are treated.

@@ -1,5 +1,6 @@
 //! The instances: picking one, and connections to it.
 
+pub(crate) mod doubts;
 pub(crate) mod connection_load;
 pub(crate) mod request_body;
 pub(crate) mod http1;

@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::connection_load::{StreamSlot, Upload};
-use crate::gate::Gate;
-use crate::idle_timeout::IdleTimeout;
+use crate::leadership::gate::Gate;
 use crate::message::origin::clean_trailers;
+use crate::time::idle_timeout::IdleTimeout;
 
 /// Why a request's body is incomplete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

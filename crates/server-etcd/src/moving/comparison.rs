@@ -15,8 +15,8 @@ use tokio::time::{sleep, timeout};
 
 use super::messages;
 use crate::linked::Connections;
+use crate::messages::translate::shown;
 use crate::service::Etcd;
-use crate::translate::shown;
 
 /// etcd reads its whole database for a hash.
 const COMPARE_EVERY: Duration = Duration::from_secs(300);

@@ -15,8 +15,8 @@ use bramah_server_front::etcd::CALL_LIMIT;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::failures;
 use crate::linked::Connections;
+use crate::messages::failures;
 use crate::service::Etcd;
 
 /// Within this time, etcd replaces a member that has failed. Whatever takes longer is tried anew, or reported.

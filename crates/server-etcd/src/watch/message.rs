@@ -9,7 +9,7 @@ use bramah_machine::keyspace::{KeyEvent, Version};
 use prost::Message as _;
 use prost::encoding::{int32, message};
 
-use crate::pieces::{COPIED_BYTES, Pieces};
+use crate::messages::pieces::{COPIED_BYTES, Pieces};
 
 /// The number of the field `events` in a response.
 const EVENTS_FIELD: u32 = 11;

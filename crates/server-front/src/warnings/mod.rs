@@ -22,9 +22,9 @@ use tokio::time::Instant;
 use self::room::Room;
 use crate::audit::AuditLog;
 use crate::backups::{self, BackupReports};
-use crate::encryption::PortTls;
 use crate::identity::certificates::CertificateInfo;
 use crate::process::panics;
+use crate::transport::encryption::PortTls;
 
 /// Certificates that expire soon or have expired, and files for TLS that cannot be used.
 const CERTIFICATE: &str = "certificate";
