@@ -11,6 +11,8 @@ scrape_configs:
     # If the replicas speak TLS:
     # scheme: https
     # tls_config: { ca_file: /etc/prometheus/ca.pem }
+    # If they have `require_identity`. The principal of the token needs no rights.
+    # authorization: { credentials_file: /etc/prometheus/bramah.token }
     static_configs:
       - targets:
           - 10.0.0.1:7501

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_consul::agent_calls::{self, FORWARDED, NODE};
+use bramah_consul::agent_calls::{self, FORWARDED, NODE, VOUCHER};
 use bramah_consul::problem::{Problem, Result, denied, invalid, unavailable};
 use bramah_consul::registrations::Heartbeat;
 use bramah_consul::request::{MAX_BODY_BYTES, TOKEN, Target, read_body};
@@ -51,7 +51,8 @@ async fn answer(host: &Arc<Host>, request: Request<Incoming>) -> Result<Response
         .method(&head.method)
         .uri(head.uri)
         .header(NODE, host.node.as_bytes())
-        .header(FORWARDED, "true");
+        .header(FORWARDED, "true")
+        .header(VOUCHER, host.token());
     let request =
         request.header(TOKEN, target.token.as_deref().unwrap_or_default()).body(body).map_err(invalid)?;
     if head.method == Method::GET {

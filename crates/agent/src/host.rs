@@ -89,6 +89,11 @@ impl Host {
         let _ = self.stop.subscribe().wait_for(|stop| *stop).await;
     }
 
+    /// The agent's own token, which is empty if it has none.
+    pub(crate) fn token(&self) -> String {
+        self.token.lock().clone().unwrap_or_default()
+    }
+
     /// A call with the agent's own rights.
     pub(crate) async fn call(
         &self,
@@ -99,10 +104,7 @@ impl Host {
     ) -> Result<Response<Bytes>> {
         let request =
             Request::builder().method(method).uri(format!("/v1/{path}")).header(NODE, self.node.as_bytes());
-        let request = request
-            .header(TOKEN, self.token.lock().clone().unwrap_or_default())
-            .body(body)
-            .map_err(invalid)?;
+        let request = request.header(TOKEN, self.token()).body(body).map_err(invalid)?;
         match self.upstream.send(request, repeat).await? {
             response if response.status().is_success() => Ok(response),
             response => Err(Kind::Refused.because(String::from_utf8_lossy(response.body()))),

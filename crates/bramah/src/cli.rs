@@ -11,7 +11,9 @@ mod cert;
 mod etcd;
 mod copy;
 mod installing;
+mod init;
 mod locks;
+mod access;
 mod snapshot;
 mod members;
 mod routes;
@@ -25,12 +27,14 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use access::*;
 pub use agent::*;
 pub use cells::*;
 pub use cert::*;
 pub use client_tls::*;
 pub use copy::*;
 pub use etcd::*;
+pub use init::*;
 pub use installing::*;
 pub use jobs::*;
 pub use locks::*;
@@ -92,6 +96,10 @@ impl Cli {
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "there is one of them, on its way from argv to its command")]
 pub enum Command {
+    /// Write the settings, certificates and keys of a closed cell for production
+    ///
+    /// It works offline, and overwrites nothing. Copy each host's folder to that host, and keep the folder `admin` to yourself.
+    Init(InitArgs),
     /// Run one replica of a cell
     Server(ServerArgs),
     /// Check the machine, the settings and the other replicas
@@ -145,7 +153,7 @@ pub enum Command {
     Route(RouteCommand),
     /// Apply several operations atomically if all guards hold
     Txn(TxnArgs),
-    /// Show and change who may access a node
+    /// Show and change who may access what
     #[command(subcommand)]
     Acl(AclCommand),
     /// Show and set directory quotas

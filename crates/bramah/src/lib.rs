@@ -62,6 +62,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         }
         Command::ManPages(args) => command::man_pages::run(&shared, &args),
         Command::Settings => printer.bytes(settings::page::page().as_bytes()),
+        Command::Init(args) => command::init::run(&shared, args),
         Command::Server(args) => block_on(command::server::run(args)),
         Command::Check(args) => block_on(command::check::run(&shared, args)),
         Command::Dev(args) => block_on(command::dev::run(&shared, args)),
@@ -81,8 +82,8 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Elect(args) => block_on(command::elect::run(&shared, args)),
         Command::Watch(args) => block_on(command::watch::run(&shared, args)),
         Command::Txn(args) => block_on(command::txn::run(&shared, args)),
-        Command::Acl(args) => block_on(command::acl::acl(&shared, args)),
-        Command::Quota(args) => block_on(command::acl::quota(&shared, args)),
+        Command::Acl(args) => block_on(command::acl::run(&shared, args)),
+        Command::Quota(args) => block_on(command::quota::run(&shared, args)),
         Command::Service(args) => block_on(command::service::run(&shared, args)),
         Command::Route(args) => block_on(command::route::run(&shared, args)),
         Command::Run(args) => block_on(command::run_service::run(&shared, args)),

@@ -158,6 +158,16 @@ pub fn put_counter(answer: &mut Value, key: &str, value: i64) {
     answer[format!("{key}_text")] = json!(value.to_string());
 }
 
+/// A text as one word of a shell command.
+pub(crate) fn shell_word(text: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:@=,".contains(letter);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
 /// Writes results.
 #[derive(Clone, Copy, Debug)]
 pub struct Printer {

@@ -1,5 +1,8 @@
 //! What the other crates of Bramah need from this one. **It is unstable:** any release may change or remove any of it.
 
+pub use bramah_wire::access::{AuditReply, Entitlement, Store};
+
+pub use crate::api::access::audit;
 #[cfg(feature = "discovery")]
 pub use crate::platform::close_when_silent;
 pub use crate::platform::uptime;

@@ -11,6 +11,8 @@ use crate::registrations::LoneCheck;
 pub const NODE: &str = "bramah-consul-node";
 /// The request comes from a program on the host, so the agent's certificate gives it no rights.
 pub const FORWARDED: &str = "bramah-consul-forwarded";
+/// The agent's own token on a forwarded request. It gives the program no rights, but proves that the program is on that node.
+pub const VOUCHER: &str = "bramah-consul-agent-token";
 
 /// The paths below `/v1/` of the agent's own calls begin with this. Their bodies may be larger.
 pub const PREFIX: &str = "bramah/";

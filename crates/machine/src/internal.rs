@@ -35,7 +35,7 @@ pub use crate::state::{
     LiftFence, NoteMembers, Obstacle, Replacement, Roster, Standby, free_permit, notice_at, notices,
     obstacle, owner_of, room_for_history, roster,
 };
-pub use crate::version::{EMBARGO_VERSION, LAPSE_VERSION};
+pub use crate::version::{ACCESS_VERSION, EMBARGO_VERSION, LAPSE_VERSION};
 pub use crate::{caching, mirror, planted};
 
 /// A live move from etcd.
@@ -52,4 +52,13 @@ pub mod moving {
 pub mod consul {
     pub use crate::command::consul::{Rights, table};
     pub use crate::consul::*;
+}
+
+/// Who may do what in the three stores.
+pub mod access {
+    pub use crate::encoding::conditions::is_superseded;
+    pub use crate::permissions::audit::{Entitlement, Store, entitlements, may_learn};
+    pub use crate::permissions::closed_cell::{ADMINS, AGENT, AGENTS, DISCOVERY, closing, is_blank};
+    pub use crate::permissions::gaps::{are_nodes_shared, is_open_to_anonymous, is_shut};
+    pub use crate::tree::acl_files::{generation_line, token_generation};
 }

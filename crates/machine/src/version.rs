@@ -8,7 +8,7 @@
 /// The oldest version of the rules that this binary supports, with which every cell begins.
 pub const OLDEST_VERSION: u32 = 1;
 /// The newest version of the rules that this binary supports.
-pub const NEWEST_VERSION: u32 = 7;
+pub const NEWEST_VERSION: u32 = 8;
 /// From this version on, sessions can cache.
 pub(crate) const CACHING_VERSION: u32 = 4;
 /// From this version on, a cell knows its [`History`](crate::History), and log entries record the wall-clock
@@ -19,3 +19,6 @@ pub const HISTORY_VERSION: u32 = 5;
 pub const LAPSE_VERSION: u32 = 6;
 /// From this version on, one table holds the embargoes, and replies, failures and new state are stored as what they are.
 pub const EMBARGO_VERSION: u32 = 7;
+/// From this version on, tokens have generations, a change of ACLs raises Consul's indexes, and a directory that guards
+/// Consul's keys cannot be deleted.
+pub const ACCESS_VERSION: u32 = 8;

@@ -18,6 +18,8 @@ pub(crate) struct Answer {
     pub(crate) hash: Option<String>,
     /// For how long the replica has not been current.
     pub(crate) staleness: Option<Duration>,
+    /// Whether ACLs may have kept something out of a list.
+    pub(crate) is_filtered: bool,
 }
 
 impl Answer {

@@ -3,14 +3,15 @@
 //! The index of an answer is the greatest revision of the rows that its topic covers, including those that were deleted. So it is
 //! the same at all replicas, and never falls.
 
+use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::internal::ConsulMarks;
 use bramah_consul::problem::{Result, invalid, unavailable};
-use bramah_machine::internal::consul::{Rights, Subject, Table, table};
-use bramah_machine::{Permissions, State};
+use bramah_machine::internal::consul::{NODES, Rights, Subject, Table, table};
+use bramah_machine::{Permissions, Right, State};
 use bramah_server_front::admission::{Charge, TURN_LIMIT};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
@@ -19,8 +20,8 @@ use twox_hash::XxHash3_64;
 use crate::answer::Answer;
 use crate::call::Call;
 use crate::catalog::Catalog;
-use crate::failures;
 use crate::hub::{Freshness, Shared, Topic};
+use crate::{failures, files};
 
 /// A topic with more rows or bytes than this is read on another thread.
 const FEW_ROWS: usize = 32;
@@ -36,11 +37,31 @@ pub(crate) struct Scene<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) rights: Rights<'a>,
     pub(crate) permissions: Permissions<'a>,
+    is_filtered: &'a Cell<bool>,
 }
 
 pub(crate) type Render = fn(Scene<'_>) -> Result<Answer>;
 
 impl Scene<'_> {
+    /// Returns its argument, and lets the answer say that it leaves something out.
+    pub(crate) fn admits(self, is_permitted: bool) -> bool {
+        self.is_filtered.set(self.is_filtered.get() || !is_permitted);
+        is_permitted
+    }
+
+    /// Whether the caller may read what the query names. If not, the answer counts as filtered even if there is nothing, so
+    /// that this reveals no hidden name.
+    fn is_readable(self, topic: &Topic) -> bool {
+        let path = match topic {
+            _ if !self.rights.state.uses_acls() => return true,
+            Topic::Key(_) | Topic::Sessions | Topic::Catalog => return true,
+            Topic::Prefix(prefix) => return self.rights.may(prefix, Right::Read),
+            Topic::Part(Subject::Service(name)) => files::directory(name),
+            Topic::Part(Subject::Node(name)) => files::path(NODES, name),
+        };
+        self.permissions.read(&path).is_ok()
+    }
+
     fn index(self, topic: &Topic) -> u64 {
         let Table { keys, sessions, .. } = self.table;
         let index = match topic {
@@ -80,7 +101,9 @@ impl Scene<'_> {
 
     fn answer(self, topic: &Topic, render: Render) -> Result<(Freshness, Answer)> {
         let data = if topic.is_of_catalog() { self.catalog.stamps.newest() } else { self.table.revision };
-        let answer = Answer { index: Some(self.index(topic)), ..self.call.charged(render(self)?)? };
+        let answer = self.call.charged(render(self)?)?;
+        let is_filtered = self.is_filtered.get() || !self.is_readable(topic);
+        let answer = Answer { index: Some(self.index(topic)), is_filtered, ..answer };
         Ok((Freshness { data, acls: self.table.stamps.acls }, answer))
     }
 }
@@ -194,7 +217,8 @@ impl Call {
             if !is_known && known != Some(digest) {
                 return Ok(answer);
             }
-            known = Some(digest);
+            // After a change of ACLs, an answer can differ a moment before the catalog has the new index.
+            known.get_or_insert(digest);
             drop(answer);
             tokio::select! {
                 biased;
@@ -234,14 +258,20 @@ impl Call {
     async fn render(self: &Arc<Self>, topic: &Topic, render: Render) -> Result<(Freshness, Answer)> {
         let (front, catalog) = (&self.consul.front, Arc::clone(&self.consul.catalogs.borrow()));
         let if_small = |state: &State| {
-            let scene = self.scene(state, &catalog)?;
+            let is_filtered = Cell::default();
+            let scene = self.scene(state, &catalog, &is_filtered)?;
             scene.is_small(topic).then(|| scene.answer(topic, render)).transpose()
         };
         if let Some(answer) = front.cell.read(if_small)? {
             return Ok(answer);
         }
         let topic = topic.clone();
-        Box::pin(self.long(move |call, state| call.scene(state, &catalog)?.answer(&topic, render))).await
+        Box::pin(
+            self.long(move |call, state| {
+                call.scene(state, &catalog, &Cell::default())?.answer(&topic, render)
+            }),
+        )
+        .await
     }
 
     /// Does long work on another thread.
@@ -267,7 +297,12 @@ impl Call {
         }
     }
 
-    fn scene<'a>(&'a self, state: &'a State, catalog: &'a Catalog) -> Result<Scene<'a>> {
+    fn scene<'a>(
+        &'a self,
+        state: &'a State,
+        catalog: &'a Catalog,
+        is_filtered: &'a Cell<bool>,
+    ) -> Result<Scene<'a>> {
         let (table, principal) = (
             table(state).ok_or_else(|| unavailable("this replica is starting"))?,
             &self.caller.identity.principal,
@@ -278,6 +313,7 @@ impl Call {
             catalog,
             rights: Rights { state, principal },
             permissions: state.permissions(principal),
+            is_filtered,
         })
     }
 }

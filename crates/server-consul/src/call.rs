@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use bramah_consul::names;
 use bramah_consul::problem::Result;
 use bramah_consul::request::Target;
 use bramah_machine::internal::consul::{Operation, Rights};
-use bramah_machine::{Path, Right};
+use bramah_machine::{Path, Principal, Right};
 use bramah_server_front::admission::Share;
 use bytes::Bytes;
 
@@ -24,6 +25,8 @@ pub(crate) struct Call {
     pub(crate) body: Bytes,
     /// The node of the agent through which it came.
     pub(crate) agent: Option<String>,
+    /// Who says so. Anybody can send the header of an agent.
+    pub(crate) voucher: Option<Principal>,
     pub(crate) memory: Share,
 }
 
@@ -67,12 +70,24 @@ impl Call {
         self.permit_file(&node_path(node)).await
     }
 
+    /// Refuses a caller that may not put services on a node. Everybody may use that of the cell, and that of its agent.
+    async fn permit_using_node(&self, node: &str) -> Result<()> {
+        let path = node_path(node);
+        let voucher = self.voucher.as_ref().filter(|_| names::of_node(self.own_node()) == path.name());
+        let may_use = |rights: Rights<'_>| {
+            rights.may_write(&path)
+                || voucher.is_some_and(|principal| Rights { principal, ..rights }.may_write(&path))
+        };
+        if self.consul.is_cell(node) || self.may(may_use).await? { Ok(()) } else { Err(denied_file(&path)) }
+    }
+
+    /// The caller needs the right to each file that changes, which is that of the node only if the node itself does.
     pub(crate) async fn edit(
         &self,
         node: &str,
         change: &(dyn Fn(&mut Draft<'_>) -> Result<()> + Sync),
     ) -> Result<()> {
-        self.permit_node(node).await?;
+        self.permit_using_node(node).await?;
         self.consul.edit(&self.caller, node, change).await
     }
 }

@@ -1,5 +1,6 @@
 //! The registry at one revision, parsed. A newer catalog shares all that has not changed.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -36,8 +37,8 @@ pub(crate) struct Host {
     pub(crate) agent_runs: bool,
     /// By their ids and directories.
     pub(crate) instances: OrdMap<(String, Arc<str>), Arc<Instance>>,
-    /// The registered instances, by the ids of their checks.
-    pub(crate) owners: OrdMap<String, Arc<Instance>>,
+    /// The registered instances, by the ids of their checks and their own paths.
+    pub(crate) claims: OrdMap<(String, Path), Arc<Instance>>,
 }
 
 pub(crate) struct File {
@@ -58,7 +59,7 @@ pub(crate) struct Instance {
     pub(crate) host: Arc<str>,
     /// As the file has them.
     pub(crate) derived: Derived,
-    /// It is shown if the node has no file.
+    /// It is shown if the node has no file, or the caller may not read that.
     stand_in: Node,
     has_drain_file: bool,
     /// The check that shows that Bramah drains it.
@@ -73,7 +74,13 @@ impl Instance {
     fn load(mut file: File, directory: &Arc<str>, has_drain_file: bool) -> Option<Instance> {
         let (contents, attachment) = &file.encoded;
         let parsed = serde_json::from_slice::<InstanceFile>(contents).ok();
-        file.is_registered &= parsed.is_some();
+        // Whoever may write the file could make it name another service or node, which the leader would then write.
+        file.is_registered &= parsed.as_ref().is_some_and(|InstanceFile { consul, .. }| {
+            let name = file.path.name();
+            names::of_service(&consul.service.name) == **directory
+                && names::of_instance(&consul.node, &consul.service.id)
+                    == name.strip_prefix('.').unwrap_or(name)
+        });
         let (native, Registered { node, mut service }) = match parsed {
             Some(InstanceFile { native, consul }) if file.is_registered => (native, consul),
             copy => {
@@ -98,12 +105,23 @@ impl Instance {
             };
             (format!("_drained:{directory}/{}", service.id), check)
         });
+        let of_node = (health > worst(service.checks.values())).then(|| {
+            (
+                "_node".to_owned(),
+                Check { name: "Checks of the node".into(), status: health, ..Check::default() },
+            )
+        });
         Some(Instance {
             file,
             service,
             directory: Arc::clone(directory),
             host: names::of_node(&node).into(),
-            stand_in: Node { name: node, address: address.clone(), ..Node::default() },
+            stand_in: Node {
+                name: node,
+                address: address.clone(),
+                checks: of_node.into_iter().collect(),
+                ..Node::default()
+            },
             derived: Derived { address, health, weight },
             has_drain_file,
             drain: drain.into_iter().collect(),
@@ -167,9 +185,20 @@ impl Host {
             .filter(|it| it.file.is_registered)
     }
 
+    /// The instance that has a check. The API keeps ids unique, but an application can put any id into its own file through
+    /// the tree. Such a check has no definition, and must not take the place of another.
+    pub(crate) fn owner(&self, id: &str) -> Option<&Instance> {
+        if self.node().is_some_and(|node| node.checks.contains_key(id)) {
+            return None;
+        }
+        let following = self.claims.range((id.to_owned(), Path::root())..);
+        let claimants = following.take_while(|((claimed, _), _)| claimed == id).map(|(_, it)| &**it);
+        claimants.max_by_key(|it| (it.service.checks[id].definition.is_some(), Reverse(it.file.created)))
+    }
+
     /// A check of the node or of a registered instance, and the file that has it.
     pub(crate) fn check(&self, id: &str) -> Option<(&Check, &File)> {
-        match self.owners.get(id) {
+        match self.owner(id) {
             Some(instance) => Some((instance.service.checks.get(id)?, &instance.file)),
             None => self.node.as_deref().and_then(|(node, file)| Some((node.checks.get(id)?, file))),
         }
@@ -184,6 +213,17 @@ impl Catalog {
     pub(crate) fn node_of<'a>(&'a self, instance: &'a Instance) -> (&'a Node, &'a File) {
         let registered = self.hosts.get(&instance.host).and_then(|host| host.node.as_deref());
         registered.map_or((&instance.stand_in, &instance.file), |(node, file)| (node, file))
+    }
+
+    /// The node of an instance, or only what the instance tells of it if the caller may not read more.
+    pub(crate) fn shown_node_of<'a>(
+        &'a self,
+        instance: &'a Instance,
+        to: Permissions<'_>,
+    ) -> (&'a Node, &'a File) {
+        Some(self.node_of(instance))
+            .filter(|(_, file)| to.may(&file.acl, Right::Read))
+            .unwrap_or((&instance.stand_in, &instance.file))
     }
 
     /// The worst check of an instance and its node.
@@ -246,7 +286,15 @@ impl Catalog {
     }
 
     fn load_node(&mut self, state: &State, name: Arc<str>, now: Instant, touched: &mut BTreeSet<Subject>) {
-        let file = File::load(state, files::path(NODES, &name), now).filter(|file| file.is_registered);
+        let agent_runs = state.node(&files::path(AGENTS, &name)).is_some();
+        // A change of ACLs loads everything again, which must not make a dead node younger.
+        let known = self
+            .hosts
+            .get(&name)
+            .filter(|host| host.agent_runs == agent_runs)
+            .and_then(|host| host.node.as_ref());
+        let loaded = known.map_or(now, |node| node.1.loaded);
+        let file = File::load(state, files::path(NODES, &name), loaded).filter(|file| file.is_registered);
         let node = file.and_then(|file| {
             let mut node = serde_json::from_slice(&file.encoded.0)
                 .ok()
@@ -254,7 +302,6 @@ impl Catalog {
             files::attach(&mut node.checks, &file.encoded.1);
             Some(Arc::new((node, file)))
         });
-        let agent_runs = state.node(&files::path(AGENTS, &name)).is_some();
         self.change_host(&name, |host| (host.node, host.agent_runs) = (node, agent_runs));
         for (_, directory) in self.hosts.get(&name).iter().flat_map(|host| host.instances.keys()) {
             self.services.get_mut(directory).map(Arc::make_mut);
@@ -291,10 +338,7 @@ impl Catalog {
             self.change_host(&instance.host, |host| {
                 host.instances.remove(&(instance.service.id.clone(), Arc::clone(&name)));
                 for id in instance.service.checks.keys() {
-                    // The check may have moved to a service that was loaded before this one.
-                    if host.owners.get(id).is_some_and(|owner| Arc::ptr_eq(owner, instance)) {
-                        host.owners.remove(id);
-                    }
+                    host.claims.remove(&(id.clone(), instance.file.path.clone()));
                 }
             });
         }
@@ -304,7 +348,8 @@ impl Catalog {
                 host.instances
                     .insert((instance.service.id.clone(), Arc::clone(&name)), Arc::clone(&instance));
                 let ids = instance.service.checks.keys().filter(|_| instance.file.is_registered);
-                host.owners.extend(ids.map(|id| (id.clone(), Arc::clone(&instance))));
+                host.claims
+                    .extend(ids.map(|id| ((id.clone(), instance.file.path.clone()), Arc::clone(&instance))));
             });
             instances.insert(instance.file.path.name().to_owned(), instance);
         }

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use bramah_consul::agent_calls;
 use bramah_consul::problem::{Kind, Result, invalid};
 use bramah_consul::request::{INDEX, KNOWN_LEADER, MAX_BODY_BYTES, Target, read_body};
-use bramah_machine::State;
+use bramah_machine::{Principal, State};
 use bramah_server_front::admission::{NoMemory, REQUEST_COPIES};
 use bramah_server_front::connection::{Connection, Entrance};
 use bramah_server_front::identity::authenticator::Identity;
@@ -92,7 +92,10 @@ async fn answer(door: ConsulFront, request: Request<Body>, connection: Connectio
         })
         .await?;
         let caller = Caller { identity, address: Some(connection.remote) };
-        let call = Call { consul, caller, target, name_at, body, agent, memory: connection.memory.clone() };
+        let registers = matches!(handler, api::Handler::Put(RequestKind::Write, _));
+        let voucher = (registers && agent.is_some()).then(|| voucher(&door, &head, &connection)).flatten();
+        let call =
+            Call { consul, voucher, caller, target, name_at, body, agent, memory: connection.memory.clone() };
         handler.answer(&head.method, call)?.await
     };
     let answered = answering.await;
@@ -127,6 +130,14 @@ fn identify(
     .map_err(failures::of_cell)
 }
 
+/// The agent that has forwarded a request, by its token or its certificate.
+fn voucher(door: &ConsulFront, head: &Parts, connection: &Connection) -> Option<Principal> {
+    let token = head.headers.get(agent_calls::VOUCHER).and_then(|token| token.to_str().ok());
+    let identity =
+        door.front.authenticator.identify(token.filter(|it| !it.is_empty()), &connection.certified);
+    identity.ok().map(|identity| identity.principal)
+}
+
 /// Only as much as a person would read.
 fn indented(answer: Answer) -> Answer {
     let body =
@@ -138,7 +149,7 @@ fn indented(answer: Answer) -> Answer {
 }
 
 fn with_headers(
-    Answer { status, media_type, body, index, hash, staleness }: Answer,
+    Answer { status, media_type, body, index, hash, staleness, is_filtered }: Answer,
 ) -> http::Response<Bytes> {
     let mut response = http::Response::new(body);
     *response.status_mut() = status;
@@ -156,6 +167,9 @@ fn with_headers(
             text(if staleness.is_none() { "true" } else { "false" }),
         );
         headers.insert(const { HeaderName::from_static("x-consul-lastcontact") }, last_contact_ms.into());
+    }
+    if is_filtered {
+        headers.insert("x-consul-results-filtered-by-acls", text("true"));
     }
     if let Some(Ok(hash)) = hash.map(HeaderValue::try_from) {
         headers.insert("x-consul-contenthash", hash);

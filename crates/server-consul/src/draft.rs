@@ -69,9 +69,13 @@ impl<'a> Draft<'a> {
     }
 
     fn checks_with(&mut self, id: &str) -> Option<&mut Checks> {
-        let changed = self.services.values().flatten().find(|service| service.checks.contains_key(id));
-        let owner =
-            changed.or_else(|| self.host.owners.get(id).map(|it| &it.service)).map(|it| it.id.clone());
+        if self.node.as_ref().is_some_and(|node| node.checks.contains_key(id)) {
+            return self.checks(None).ok();
+        }
+        let stored =
+            self.host.owner(id).map(|it| &it.service).filter(|it| !self.services.contains_key(&it.id));
+        let changed = || self.services.values().flatten().find(|service| service.checks.contains_key(id));
+        let owner = stored.or_else(changed).map(|it| it.id.clone());
         self.checks(owner.as_deref()).ok()
     }
 
@@ -117,7 +121,7 @@ impl<'a> Draft<'a> {
             match finding {
                 Finding::Result(status, output) => (check.status, check.output) = (*status, output.clone()),
                 Finding::Deregister if check.status == Health::Critical => {
-                    if let Some(owner) = self.host.owners.get(id) {
+                    if let Some(owner) = self.host.owner(id) {
                         *self.service(&owner.service.id) = None;
                     }
                 }
@@ -131,7 +135,8 @@ impl<'a> Draft<'a> {
         let mut edits = Vec::new();
         let mut replace = |old: Vec<&File>, new: Option<(Path, Encoded)>| {
             // A caller without the right must not learn whether it would change anything.
-            if let Some((path, _)) = new.as_ref().filter(|(path, _)| !rights.may_write(path)) {
+            let mut paths = new.iter().map(|(path, _)| path).chain(old.iter().map(|old| &old.path));
+            if let Some(path) = paths.find(|path| !rights.may_write(path)) {
                 return Err(denied_file(path));
             }
             let (same, others): (Vec<_>, _) =

@@ -59,6 +59,11 @@ pub(crate) fn path(directory: &str, name: &str) -> Path {
     Path::parse(&format!("{ROOT}/{directory}/{name}")).expect("these names are valid")
 }
 
+/// The directory of a service, whose name comes from [`names`].
+pub(crate) fn directory(name: &str) -> Path {
+    Path::parse(&format!("{ROOT}/{name}")).expect("this name is valid")
+}
+
 pub(crate) fn node_path(name: &str) -> Path {
     path(NODES, &names::of_node(name))
 }

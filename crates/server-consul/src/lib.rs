@@ -35,6 +35,8 @@ mod leader;
 mod start;
 mod door;
 
+pub use api::consul_routes;
+pub use bramah_consul::names::of_service as service_directory;
 pub use bramah_consul::probe::IpNet;
 pub use options::ConsulOptions;
 pub use start::ConsulFront;

@@ -66,6 +66,10 @@ impl ConsulFront {
         while !cell.read(|state| is_open(state) || (self.has_port && state.version() >= SINCE_VERSION)) {
             next_tick(cell, LOOK_EVERY).await;
         }
+        // The node of the cell must inherit the first ACLs.
+        while self.front.authenticator.refuse_until_closed().is_err() {
+            next_tick(cell, LOOK_EVERY).await;
+        }
         let feed = follow_consul(cell);
         let port = options.listen.as_ref().and_then(|address| address.rsplit(':').next()?.parse().ok());
         let consul = Arc::new(Consul::new(Arc::clone(&self.front), options, Arc::clone(&zone), feed.sender));

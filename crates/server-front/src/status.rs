@@ -1,5 +1,6 @@
 //! What a replica says about itself.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::{Cell, LinkStatus, WallClock};
@@ -11,7 +12,8 @@ use crate::backups::BackupReports;
 use crate::members;
 use crate::metrics::{RequestCounts, keyspace_status};
 use crate::process;
-use crate::warnings::Warnings;
+use crate::shared_settings::SharedSettings;
+use crate::warnings::{Warnings, access};
 
 /// The parts of the status that the cell does not know.
 pub struct StatusSources {
@@ -23,11 +25,13 @@ pub struct StatusSources {
     pub backups: BackupReports,
     /// The port of `etcd.listen`, or 0.
     pub etcd_port: u16,
+    pub settings: Arc<SharedSettings>,
 }
 
 /// The status without a digest.
 pub async fn status(cell: &Cell, sources: &StatusSources, requests: &RequestCounts) -> v1::StatusReply {
-    let warnings = sources.warnings.now(cell).await;
+    let (notices, warnings) =
+        sources.warnings.now(cell).await.into_iter().partition(|it| it.about == access::TOPIC);
     let status = cell.status();
     // With the figures of its real process, a simulation would not be repeatable.
     let is_real = sources.process != 0;
@@ -62,6 +66,14 @@ pub async fn status(cell: &Cell, sources: &StatusSources, requests: &RequestCoun
         sync_us: Some(status.sync_time.as_micros() as u64),
         process: sources.process,
         warnings,
+        notices,
+        settings: sources
+            .settings
+            .now()
+            .into_iter()
+            .map(|(key, value)| v1::SharedSetting { key, value })
+            .collect(),
+        uses_acls: Some(cell.read(State::uses_acls)),
         scheduled_backups: sources.backups.latest(cell),
         clock_ms: Some(sources.clock.now_ms()),
         election_times: Some(election_times(cell)),

@@ -42,7 +42,8 @@ pub fn front(cell: Cell) -> Arc<Front> {
     let authenticator = Authenticator::new(Policy::default(), |_| {}, clock.clone());
     let observer = Observer::new(None, SpanRecorder::default(), clock.clone());
     let (warnings, backups) = Default::default();
-    let sources = StatusSources { warnings, clock, process: 0, backups, etcd_port: 0 };
+    let sources =
+        StatusSources { warnings, clock, process: 0, backups, etcd_port: 0, settings: Arc::default() };
     Arc::new(Front::new(
         cell,
         authenticator,

@@ -9,6 +9,7 @@ mod renewals;
 mod session;
 mod backups;
 mod other_sessions;
+mod access;
 mod service;
 mod protocol;
 

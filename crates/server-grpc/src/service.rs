@@ -8,6 +8,7 @@ use bramah_server_front::grpc_callers::{identify, refuse_strangers};
 use bramah_server_front::identity::authenticator::Identity;
 use bramah_server_front::metrics::{RequestKind, RequestOutcome};
 use bramah_server_front::{members, translate};
+use bramah_wire::access::access_server::AccessServer;
 use bramah_wire::backup::backup_server::BackupServer;
 use bramah_wire::grpc_health::health_server::HealthServer;
 use bramah_wire::leader::leadership_server::LeadershipServer;
@@ -19,6 +20,7 @@ use bramah_wire::v1::bramah_server::{Bramah, BramahServer};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::access::AccessService;
 use crate::backups::BackupService;
 use crate::digests::Digests;
 use crate::health::HealthService;
@@ -45,6 +47,7 @@ pub(crate) fn routes(front: &Arc<Front>) -> Routes {
         )
         .add_service(LeadershipServer::new(LeadershipService(front())).max_decoding_message_size(SMALL_BYTES))
         .add_service(SessionsServer::new(SessionsService(front())).max_decoding_message_size(SMALL_BYTES))
+        .add_service(AccessServer::new(AccessService(front())).max_decoding_message_size(SMALL_BYTES))
         .add_service(HealthServer::new(HealthService(front())).max_decoding_message_size(SMALL_BYTES))
 }
 

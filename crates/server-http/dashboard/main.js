@@ -53,6 +53,8 @@ function useRoute() {
 
 /** @param {Polled<Status>} cell @param {boolean} onOverview The overview reports problems itself. */
 function notices({ data: status, problem }, onOverview) {
+  // Each view asks to sign in by itself.
+  if (problem?.status === 401) return null;
   if (problem) return !onOverview && html`<p class="dot bad">${SILENCE.title} This page keeps trying.</p>`;
   if (!status) return null;
   const [worst] = findings(status.problems, status.replicas);

@@ -124,7 +124,9 @@ async fn answer(context: &Arc<Context>, head: &Arc<Parts>, body: &mut Body) -> R
         }
         Some(Target::Metrics) => {
             if front.authenticator.requires_identity() {
-                identify(context, head)?;
+                front
+                    .authenticator
+                    .identify_monitor(token(context, head)?, &Connection::of(&head.extensions).certified)?;
             }
             return Ok(context.metrics.serve(front, &*context.etcd).await);
         }
@@ -213,8 +215,12 @@ fn charged(response: Response, turn: &Turn<'_>) -> Response {
     response
 }
 
+fn token<'a>(context: &Context, head: &'a Parts) -> Result<Option<&'a str>> {
+    Ok(http_token(&head.headers)?.or_else(|| context.browsers.token(&head.headers)))
+}
+
 fn identify(context: &Context, head: &Parts) -> Result<Identity> {
-    let token = http_token(&head.headers)?.or_else(|| context.browsers.token(&head.headers));
+    let token = token(context, head)?;
     Ok(context.front.authenticator.identify(token, &Connection::of(&head.extensions).certified)?)
 }
 

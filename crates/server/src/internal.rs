@@ -1,6 +1,22 @@
 //! What the other crates of Bramah need from this one. **It is unstable:** any release may change or remove any of it.
 
-pub use bramah_server_etcd::limit_history;
-pub use bramah_server_front::process::{memory_limit_of, raise_low_default_of_open_files};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
 
+pub use bramah_machine::internal::{ACCESS_VERSION, access};
+pub use bramah_machine::{Principal, text_lines};
+pub use bramah_server_consul::{consul_routes, service_directory};
+pub use bramah_server_etcd::limit_history;
+use bramah_server_front::identity::token_keys::TokenKeys;
+pub use bramah_server_front::process::{memory_limit_of, raise_low_default_of_open_files};
+pub use bramah_server_front::shared_settings::NOT_SET;
+
+use crate::options::ServerOptions;
 pub use crate::replica::start_with_consul;
+
+/// The settings that a replica with these options would report in its status. Blocks while it reads the keys.
+pub fn shared_settings(options: &ServerOptions, token_key_file: Option<&Path>) -> BTreeMap<String, String> {
+    let keys = TokenKeys::read(token_key_file, options.token_keys.as_deref()).unwrap_or_default();
+    options.with_fingerprints(Arc::new(keys)).now()
+}

@@ -5,9 +5,10 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-const PROTOS: [&str; 8] = [
+const PROTOS: [&str; 9] = [
     "bramah/v1/bramah.proto",
     "bramah/v1/peer.proto",
+    "bramah/access/v1/access.proto",
     "bramah/backup/v1/backup.proto",
     "bramah/leader/v1/leader.proto",
     "bramah/leases/v1/leases.proto",

@@ -25,6 +25,12 @@ pub mod v1 {
     include!("generated/bramah.v1.rs");
 }
 
+/// Auditing permissions, generated from `proto/bramah/access/v1`.
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::exhaustive_enums, clippy::exhaustive_structs)]
+pub mod access {
+    include!("generated/bramah.access.v1.rs");
+}
+
 /// The protocol for backups, generated from `proto/bramah/backup/v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::exhaustive_enums, clippy::exhaustive_structs)]
 pub mod backup {

@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { answer, button, cell, open, sees } from "../support/browser.js";
 import { Cell } from "../support/cell.js";
+import { eventually } from "../support/wait.js";
 
 /** Creates a file that only alice may read. @param {Cell} cell */
 async function createSecret(cell) {
@@ -38,10 +39,26 @@ test("a user has no permission until signing in with a token, which scripts cann
   assert.deepEqual(await page.evaluate(() => [document.cookie, localStorage.length + sessionStorage.length]), ["", 0]);
 
   await cell.run("token", "revoke", token);
-  await sees(page, "article", "Sign in again");
+  await sees(page, "article", "Sign in to see");
   await button(page, "Sign out").click();
   await answer(page, "Sign out");
   await sees(page, "article", "You may not read this.");
+});
+
+test("a replica that requires an identity asks a visitor to sign in, and reports no outage", async (t) => {
+  const strict = new Cell();
+  t.after(() => strict.stop());
+  await strict.start();
+  await strict.kill(1);
+  strict.startReplica(1, "--require-identity");
+  await eventually(() => strict.run("--addresses", strict.origin(), "ready"));
+  const page = await open(t, "", { origin: strict.origin() });
+  await sees(page, "h1", "Sign in to see this cell.");
+  await sees(page, ".account", /^\s*Sign in\s*$/);
+  await button(page, "Sign in").click();
+  await page.getByLabel("Token").fill(await strict.run("token", "create", "alice", "--key-file", "cell.key"));
+  await answer(page, "Sign in");
+  await sees(page, ".problems", /disagree on require_identity/);
 });
 
 test("a certificate signs its user in", async (t) => {

@@ -33,7 +33,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("server", &["cell", "dns", "machine", "server-*", "wire"], &["client", "etcd"]),
     ("checkers", &["client", "etcd"], &[]),
     ("sim", &["cell", "checkers", "client", "etcd", "machine", "proxy", "server", "wire"], &[]),
-    ("bramah", &["agent", "client", "etcd", "proxy", "server"], &["checkers", "fuzz"]),
+    ("bramah", &["agent", "client", "etcd", "proxy", "server"], &["checkers", "fuzz", "wire"]),
     ("trials", &["etcd"], &["balance"]),
     ("features", &["*"], &[]),
     (

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use clap::{Arg, Command};
 
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Run a cell", &["dev", "server", "check", "demo", "bench"]),
+    ("Run a cell", &["dev", "init", "server", "check", "demo", "bench"]),
     (
         "Read and write data",
         &["get", "set", "ls", "tree", "stat", "mkdir", "rm", "cp", "counter", "txn", "watch"],

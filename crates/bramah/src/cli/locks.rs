@@ -1,4 +1,4 @@
-//! Arguments of the commands for locks, elections, watches, transactions, ACLs, quotas and sessions.
+//! Arguments of the commands for locks, elections, watches, transactions, quotas and sessions.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -167,40 +167,6 @@ with '#' are comments.
 
 Exit code 0: the guards held; 1: they did not hold, and the --else operations were applied.";
 
-/// `bramah acl …`.
-#[derive(Debug, Subcommand)]
-pub enum AclCommand {
-    /// Show the names of a node's ACLs
-    Get {
-        /// The node
-        #[arg(value_parser = input::node)]
-        path: String,
-    },
-    /// Appoint the first administrators of a cell: from then on, only they can write /acl, change the ACL of /,
-    /// and change the members of the cell
-    Init {
-        /// A principal; may be repeated. Authenticate as one of them with --token-file
-        #[arg(long = "admin", value_name = "PRINCIPAL", required = true)]
-        admins: Vec<String>,
-    },
-    /// Set the names of a node's ACLs. An ACL is a file in /acl with one principal per line; '' allows
-    /// everybody
-    Set {
-        /// The node
-        #[arg(value_parser = input::node)]
-        path: String,
-        /// ACL for reading and watching the node
-        #[arg(long, value_name = "ACL")]
-        read: Option<String>,
-        /// ACL for writing, locking and deleting the node, and for creating nodes in it
-        #[arg(long, value_name = "ACL")]
-        write: Option<String>,
-        /// ACL for changing these names
-        #[arg(long, value_name = "ACL")]
-        change_acl: Option<String>,
-    },
-}
-
 /// `bramah quota …`.
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
@@ -254,36 +220,4 @@ pub struct TreeArgs {
     /// Maximum number of levels to show
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub depth: u32,
-}
-
-/// `bramah token …`.
-#[derive(Debug, Subcommand)]
-pub enum TokenCommand {
-    /// Create a token key for a cell; every replica needs this file as `token_key_file`. Proxies need another one for --acme-key-file
-    Key {
-        /// The file to create; it must not exist
-        #[arg(value_parser = parse_path())]
-        file: PathBuf,
-    },
-    /// Create a bearer token that authenticates a principal
-    Create {
-        /// The principal, as written in ACLs
-        #[arg(required_unless_present = "superuser")]
-        principal: Option<String>,
-        /// Create a token that no ACL restricts, for when everybody is locked out
-        #[arg(long, conflicts_with = "principal")]
-        superuser: bool,
-        /// File with the cell's token key
-        #[arg(long, value_parser = parse_path())]
-        key_file: PathBuf,
-        /// How long the token is valid [default: no expiry; 1h for a superuser]
-        #[arg(long, value_parser = input::duration)]
-        valid: Option<Duration>,
-    },
-    /// Revoke a token, so that no replica accepts it any more
-    Revoke {
-        /// The token, or its id from `bramah token create --json`
-        #[arg(value_name = "TOKEN|ID")]
-        token: String,
-    },
 }

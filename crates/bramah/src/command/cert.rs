@@ -1,23 +1,24 @@
 //! `bramah cert`: creates an authority for a cell, and the certificates that it signs, without asking the cell.
 
-use std::fs::{File, OpenOptions, Permissions};
+use std::fs::{File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bramah_server::{Authority, AuthorityError, CertificateInfo, SignedCertificate};
 use serde_json::json;
 
+use super::new_file::{self, PUBLIC, SECRET};
 use crate::cli::{CertCommand, Shared, Signing};
 use crate::output::{Failure, Printer};
 
 /// The files of an authority.
-const AUTHORITY: &str = "ca.pem";
+pub(super) const AUTHORITY: &str = "ca.pem";
 const AUTHORITY_KEY: &str = "ca.key";
 /// An authority outlives the certificates that it signs: replacing it takes a change at all replicas and clients.
 const AUTHORITY_VALID: Duration = Duration::from_secs(10 * 365 * 86_400);
-const DAY: Duration = Duration::from_secs(86_400);
+pub(super) const DAY: Duration = Duration::from_secs(86_400);
 
 /// Runs the command.
 pub fn run(shared: &Shared, command: CertCommand) -> Result<(), Failure> {
@@ -91,21 +92,18 @@ fn as_json(info: &CertificateInfo) -> serde_json::Value {
 }
 
 /// Creates an authority in this folder, and returns the file with its certificate.
-fn create_authority(folder: &Path) -> Result<PathBuf, Failure> {
+pub(super) fn create_authority(folder: &Path) -> Result<PathBuf, Failure> {
     let (file, key) = (folder.join(AUTHORITY), folder.join(AUTHORITY_KEY));
     let (_, signed) = Authority::create("Bramah authority", AUTHORITY_VALID)?;
     std::fs::create_dir_all(folder).map_err(|error| cannot_write(folder, &error))?;
-    for (path, text, mode) in [(&key, &signed.key, 0o600), (&file, &signed.certificate, 0o644)] {
+    for (path, text, mode) in [(&key, &signed.key, SECRET), (&file, &signed.certificate, PUBLIC)] {
         // An authority is never overwritten: everything that it has signed would be worthless.
-        let made = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
-        let written =
-            made.and_then(|mut made| made.write_all(text.as_bytes()).and_then(|()| made.sync_all()));
-        written.map_err(|error| cannot_write(path, &error))?;
+        new_file::create(path, mode, text).map_err(|error| cannot_write(path, &error))?;
     }
     Ok(file)
 }
 
-fn authority(folder: &Path) -> Result<Authority, Failure> {
+pub(super) fn authority(folder: &Path) -> Result<Authority, Failure> {
     let read = Authority::read(&folder.join(AUTHORITY), &folder.join(AUTHORITY_KEY));
     read.map_err(|error| {
         Failure::usage(error.to_string())
@@ -146,7 +144,7 @@ fn keep_readers(previous: &Path, made: &File) -> io::Result<()> {
     }
 }
 
-fn cannot_write(path: &Path, error: &io::Error) -> Failure {
+pub(super) fn cannot_write(path: &Path, error: &io::Error) -> Failure {
     Failure::usage(format!("cannot create {}: {error}", path.display()))
 }
 

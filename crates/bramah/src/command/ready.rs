@@ -12,14 +12,26 @@ pub async fn run(shared: &Shared, args: &ReadyArgs) -> Result<(), Failure> {
     let address = &shared.addresses[0];
     let builder = builder(shared, "bramah ready").addresses(address);
     let check = if args.alive { HealthCheck::Live } else { HealthCheck::Ready };
-    let checked = tokio::try_join!(builder.status_of(address, false), builder.check_health(address, check));
-    let (status, ()) = checked.map_err(|error| not_ready(address, error))?;
-    let text = match args.alive {
-        true => format!("replica {} of the cell {} answers", status.replica, status.cell),
-        false => format!("replica {} of the cell {} is ready", status.replica, status.cell),
+    // With `require_identity`, only the health checks are open to everybody.
+    let status = async {
+        match builder.status_of(address, false).await {
+            Err(Error::Unauthenticated { .. }) => Ok(None),
+            status => status.map(Some),
+        }
     };
-    let value =
-        json!({ "address": address, "cell": status.cell, "replica": status.replica, "role": status.role });
+    let checked = tokio::try_join!(status, builder.check_health(address, check));
+    let (status, ()) = checked.map_err(|error| not_ready(address, error))?;
+    let (who, value) = match status {
+        Some(status) => (
+            format!("replica {} of the cell {}", status.replica, status.cell),
+            json!({ "address": address, "cell": status.cell, "replica": status.replica, "role": status.role }),
+        ),
+        None => (
+            format!("the replica at {address}"),
+            json!({ "address": address, "cell": null, "replica": null, "role": null }),
+        ),
+    };
+    let text = format!("{who} {}", if args.alive { "answers" } else { "is ready" });
     Printer { json: shared.is_json() }.answer(text, value)
 }
 

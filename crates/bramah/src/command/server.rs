@@ -45,6 +45,10 @@ pub async fn run(args: ServerArgs) -> Result<(), Failure> {
     let mut options = settings.options.clone();
     let limit = options.memory_limit.map(|limit| limit.min(memory_limit_of(None).unwrap_or(limit)));
     crate::memory_limit::adapt_to(limit.unwrap_or(u64::MAX));
+    // The schedule reports a folder that is missing, and the replica serves without it.
+    if let Some(Err(error)) = settings.backup_folder_to_create().map(std::fs::create_dir_all) {
+        tracing::warn!(%error, "the folder of `backup.to` cannot be created");
+    }
     let backups = settings.backups.clone();
     options.backups =
         backups.map(|settings| schedule(settings, |name| std::env::var_os(name))).transpose()?;
@@ -203,6 +207,7 @@ fn server_config(settings: Settings) -> ServerConfig {
             heartbeat: settings.heartbeat,
             election_min: settings.election_min,
             election_max: settings.election_max,
+            founding_wait: if settings.bootstrap_unanimous { Duration::MAX } else { usual.founding_wait },
             slow_disk: settings.slow_disk,
             digest_interval: settings.digest_interval,
             snapshot_log_bytes: settings.snapshot_log_bytes,

@@ -2,6 +2,7 @@
 
 pub(super) mod survey;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bramah_client::diagnosis::{Problem, SLOW_SYNC_US, Severity, is_urgent};
@@ -274,13 +275,22 @@ fn upgrade(replicas: &[Replica], best: &ReplicaStatus) -> Option<String> {
     Some(format!("an upgrade is under way: the cell moves to version {newest} {waits_for}"))
 }
 
-/// The warnings that are not problems, one line for each.
+/// The warnings that are not problems. Replicas that have the same one share a line.
 fn warnings(replicas: &[Replica]) -> String {
-    let of_replica = |status: &ReplicaStatus| {
-        let line = |warning: &Warning| format!("\nreplica {}: {}", status.replica, warning.text);
-        status.warnings.iter().filter(|warning| !is_urgent(&warning.about)).map(line).collect::<String>()
+    let mut warned = BTreeMap::<&str, Vec<String>>::new();
+    for status in replicas.iter().filter_map(Replica::status) {
+        for Warning { text, .. } in status.warnings.iter().filter(|warning| !is_urgent(&warning.about)) {
+            warned.entry(text).or_default().push(status.replica.to_string());
+        }
+    }
+    let line = |(text, numbers): (&str, Vec<String>)| {
+        format!(
+            "\n{} {}: {text}",
+            if numbers.len() == 1 { "replica" } else { "replicas" },
+            numbers.join(", ")
+        )
     };
-    replicas.iter().filter_map(Replica::status).map(of_replica).collect()
+    warned.into_iter().map(line).collect()
 }
 
 fn row(replica: &Replica, status: &ReplicaStatus, is_well: bool, digest: bool) -> Vec<String> {

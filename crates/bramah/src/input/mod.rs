@@ -7,6 +7,7 @@ mod level;
 mod moment;
 mod node;
 mod path;
+mod principal;
 mod text;
 mod words;
 
@@ -19,6 +20,7 @@ pub use level::log_filter;
 pub use moment::{history, is_relative, moment, time};
 pub use node::node;
 pub use path::{path, path_in_settings};
+pub use principal::principal;
 pub use text::{look_alike, not_toml, read_at_most, text};
 pub use words::Words;
 

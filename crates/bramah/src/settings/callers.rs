@@ -20,6 +20,10 @@ pub(super) fn add_to(options: &mut ServerOptions, values: &Values) -> Result<(),
         options.client_threads = Some(values.parse("clients.threads", threads)?);
     }
     options.require_identity = values.parse("require_identity", value::switch)?;
+    options.anonymous_dns = values.parse("dns.allow_anonymous", value::switch)?;
+    if values.get("bootstrap_admin").is_some() {
+        options.bootstrap_admin = Some(values.parse("bootstrap_admin", input::principal)?.name().to_owned());
+    }
     if values.get("principal_rates").is_some() {
         options.principal_rates = values.parse("principal_rates", rates)?;
     }
@@ -28,9 +32,16 @@ pub(super) fn add_to(options: &mut ServerOptions, values: &Values) -> Result<(),
     }
     let verifies_certificates = options.clients_tls.as_ref().is_some_and(|tls| tls.authorities.is_some());
     let verifies_tokens = options.token_keys.is_some() || values.get("token_key_file").is_some();
-    if options.require_identity && !verifies_certificates && !verifies_tokens {
+    let needing = options
+        .require_identity
+        .then_some("require_identity")
+        .or(options.bootstrap_admin.as_ref().map(|_| "bootstrap_admin"));
+    if let Some(key) = needing
+        && !verifies_certificates
+        && !verifies_tokens
+    {
         let why = "no client could authenticate: also set `tls.ca`, `clients.tls_ca` or `token_key_file`";
-        return Err(describe(&values.require("require_identity")?, why));
+        return Err(describe(&values.require(key)?, why));
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use toml::de::{DeArray, DeTable, DeValue};
 
 use super::given::{Given, SettingError, Source};
+use super::places;
 use super::table::{self, Kind, SETTINGS};
 use crate::input;
 
@@ -19,7 +20,18 @@ pub fn read(path: &Path) -> Result<Vec<Given>, SettingError> {
     let bytes = read.map_err(|error| cannot(&error.to_string()))?;
     let bytes = bytes.ok_or_else(|| cannot("it is larger than 1 MiB; is it the right file?"))?;
     let text = input::text(&bytes).map_err(|why| cannot(&why))?;
-    parse(&text, &path.display().to_string())
+    let mut found = parse(&text, &path.display().to_string())?;
+    let file = std::path::absolute(path).map_err(|error| cannot(&error.to_string()))?;
+    let folder = file.parent().unwrap_or(&file);
+    for given in found.iter_mut().filter(|given| given.setting.kind == Kind::Path) {
+        if let Some(resolved) = places::resolve(&given.value, folder, |name| std::env::var_os(name)) {
+            given.value = resolved
+                .to_str()
+                .ok_or_else(|| cannot("the name of its folder is not UTF-8 text"))?
+                .to_owned();
+        }
+    }
+    Ok(found)
 }
 
 /// Parses a settings file; `name` is for errors.
@@ -105,6 +117,7 @@ impl Reader<'_> {
             let name = key.get_ref().as_ref();
             if !MEMBER_KEYS.contains(&name) {
                 let advice = match nearest(name, MEMBER_KEYS) {
+                    _ if table::find(name).is_some() => "move it above the first table".into(),
                     Some(key) => format!("did you mean `member.{key}`?"),
                     None => "a [[member]] has `id`, `peers` and `clients`".into(),
                 };
@@ -133,6 +146,12 @@ impl Reader<'_> {
     }
 
     fn unknown(&self, path: &str, line: usize) -> SettingError {
+        if let Some((group, key)) =
+            path.split_once('.').filter(|(group, key)| is_group(group) && table::find(key).is_some())
+        {
+            return self
+                .error(line, format!("`{key}` does not belong to [{group}]; move it above the first table"));
+        }
         let advice = match nearest(path, SETTINGS.iter().map(|setting| setting.key)) {
             Some(key) => format!("did you mean `{key}`?"),
             None => "`bramah settings` lists all settings".into(),

@@ -1,9 +1,11 @@
 //! The settings of a replica: one table, four sources, and one type with the checked values.
 
+mod setting;
 pub mod table;
 pub mod topics;
 pub mod value;
 mod given;
+mod places;
 pub mod file;
 pub mod source;
 pub mod backups;
@@ -12,14 +14,15 @@ mod callers;
 mod telemetry;
 pub mod etcd;
 pub mod consul;
+mod agreement;
 mod reach;
 pub mod page;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use self::backups::{BackupSettings, RestoreSettings};
+use self::backups::{BackupPlace, BackupSettings, RestoreSettings};
 pub use source::{SettingError, Values};
 pub use value::MemberAddresses;
 
@@ -40,6 +43,8 @@ pub struct Settings {
     pub members: Vec<MemberAddresses>,
     /// Whether to start a new cell if the data folder is empty.
     pub bootstrap: bool,
+    /// Whether a new cell needs an answer from each member.
+    pub bootstrap_unanimous: bool,
     /// Peers' addresses of some replicas of the cell to join.
     pub join: Vec<String>,
     /// Whether to start with an empty data folder, and be repaired by the other replicas.
@@ -78,6 +83,8 @@ pub struct Settings {
     pub dns_forward: Vec<std::net::SocketAddr>,
     /// Scheduled backups.
     pub backups: Option<BackupSettings>,
+    /// Whether the replica creates their folder.
+    creates_backup_folder: bool,
     /// Where a cell whose data folders are empty begins.
     pub restore: Option<RestoreSettings>,
     /// Time to stop properly.
@@ -132,6 +139,7 @@ impl Settings {
         options.leader_priority = Some(values.parse("leader_priority", value::priority)?);
         options.replace_after = Some(values.parse("replace_after", crate::input::duration)?);
         callers::add_to(&mut options, &values)?;
+        options.shared_settings = agreement::shared(&values);
         let settings = Settings {
             cell: text("cell")?,
             replica,
@@ -140,6 +148,7 @@ impl Settings {
             peers_listen: text("peers.listen")?,
             members,
             bootstrap: values.parse("bootstrap", value::switch)?,
+            bootstrap_unanimous: values.parse("bootstrap_unanimous", value::switch)?,
             join,
             replace: values.parse("replace", value::switch)?,
             heartbeat: values.parse("heartbeat", value::duration)?,
@@ -159,6 +168,7 @@ impl Settings {
             dns_names_unhealthy: text("dns.none_healthy")? == "all",
             dns_forward: list("dns.forward")?,
             backups: BackupSettings::from_values(&values, &PathBuf::from(text("data")?))?,
+            creates_backup_folder: values.parse("backup.create_folder", value::switch)?,
             restore: RestoreSettings::from_values(&values)?,
             stop_timeout: values.parse("stop_timeout", value::duration)?,
             log_level: text("log_level")?,
@@ -166,6 +176,14 @@ impl Settings {
             warnings: values.warnings,
         };
         settings.checked()
+    }
+
+    /// The folder for backups, if the replica is to create it.
+    pub fn backup_folder_to_create(&self) -> Option<&Path> {
+        match &self.backups.as_ref()?.to {
+            BackupPlace::Folder(folder) => self.creates_backup_folder.then_some(folder),
+            BackupPlace::S3 { .. } => None,
+        }
     }
 
     fn checked(mut self) -> Result<Self, SettingError> {

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::table::{Default, Setting};
+use super::table::{Agreement, Default, Setting};
 use super::topics::by_topic;
 
 const OPENING: &str = "\
@@ -18,6 +18,17 @@ unknown key is an error. The names follow from the key: `clients.listen` is `--c
 Values may be quoted, as in environment files. Words such as `true` and units such as `ms` may be in
 upper or lower case. Lists may be separated by commas, semicolons or spaces. `~/` is the home folder of the user who
 starts the replica. The file may be in UTF-8 or UTF-16, with any line endings.
+
+A relative path begins in the working directory. In the file, a path may also begin with one of these:
+
+| placeholder | with the file in `/etc/bramah` | elsewhere | unless this variable of systemd is set |
+|---|---|---|---|
+| `$FOLDER` | `/etc/bramah` | the folder of the file | |
+| `$STATE` | `/var/lib/bramah` | the folder of the file | `STATE_DIRECTORY` |
+| `$LOGS` | `/var/log/bramah` | the folder of the file | `LOGS_DIRECTORY` |
+
+The column *equal* says what all replicas must agree on. `bramah status`, `bramah check` and the dashboard report a
+difference, and show keys by their fingerprints. It stops no replica, and changes no exit code.
 
 ";
 
@@ -60,14 +71,33 @@ client address.
 pub fn page() -> String {
     let mut page = OPENING.to_owned();
     for (topic, settings) in by_topic() {
-        let _ = writeln!(page, "## {topic}\n\n| key | value | default | meaning |\n|---|---|---|---|");
+        let _ = writeln!(
+            page,
+            "## {topic}\n\n| key | value | default | equal | meaning |\n|---|---|---|---|---|"
+        );
         for setting @ Setting { key, kind, help, .. } in settings {
-            let _ = writeln!(page, "| `{key}` | {} | {} | {help} |", kind.name(), default_of(setting));
+            let _ = writeln!(
+                page,
+                "| `{key}` | {} | {} | {} | {help} |",
+                kind.name(),
+                default_of(setting),
+                agreement_of(setting)
+            );
         }
         page.push('\n');
     }
     page.push_str(CLOSING);
     page
+}
+
+fn agreement_of(setting: &Setting) -> &'static str {
+    match setting.agreement {
+        Agreement::Own => "",
+        Agreement::Value => "the value",
+        Agreement::Presence => "whether it is set",
+        Agreement::Keys => "the keys",
+        Agreement::Bucket => "whether it is set, and the bucket",
+    }
 }
 
 fn default_of(setting: &Setting) -> String {

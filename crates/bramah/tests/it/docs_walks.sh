@@ -17,7 +17,7 @@ wait_until() {
 # Commands that serve would each have a terminal of their own.
 bramah() {
     case $1 in
-    server | dev | proxy) command bramah "$@" & ;;
+    server | dev | proxy | agent) command bramah "$@" & ;;
     *) command bramah "$@" ;;
     esac
 }
@@ -86,15 +86,50 @@ walk_getting_started() {
     wait_until is_healthy
 }
 
+# Prints the status of a request to a cell from `bramah init`.
+status_of() { curl --silent --output /dev/null --write-out '%{http_code}' --cacert west/admin/ca.pem "$@"; }
+
 walk_operating() {
-    start 2 3
     run sh-1
-    wait_until is_healthy
     run sh-2
-    settings_of 1 </dev/null >etc/bramah/bramah.toml
+    # One folder is copied elsewhere, and one runs with the variables that systemd sets.
+    cp -r west/10.0.0.2 "a copy"
+    bramah server --config "a copy/bramah.toml"
+    local second=$!
+    STATE_DIRECTORY=$PWD/var/lib/3 LOGS_DIRECTORY=$PWD/var/log/bramah bramah server --config west/10.0.0.3/bramah.toml
+    wait_until run sh-3
+    ls -d "a copy"/{data,backups,audit.log} var/lib/3/{data,backups} var/log/bramah/audit.log
+    wait_until eval "bramah status | grep 'newest backup'"
+    bramah acl audit prometheus | grep 'may do nothing'
+    [[ $(status_of https://10.0.0.1:7501/metrics) == 401 ]]
+    [[ $(status_of --oauth2-bearer "$(cat west/admin/prometheus/prometheus.token)" https://10.0.0.1:7501/metrics) == 200 ]]
+
+    run sh-4
+    run sh-5
+    # `cargo xtask conformance` tests etcdctl.
+    put() { status_of --cert patroni.pem https://10.0.0.1:2379/v3/kv/put --data "{\"key\": \"$(printf "$1" | base64)\"}"; }
+    etcdctl() { [[ $(put /service/a) == 200 && $(put /other) == 403 ]]; }
+    run sh-6
+    run sh-7
+    wait_until curl --fail -X PUT "127.0.0.1:8500/v1/agent/service/register?token=$(cat web.token)" -d '{"Name": "web", "Port": 80}'
+    wait_until eval 'dig +short -p 8600 @10.0.0.3 web.service.consul | grep 10.0.0.9'
+    run sh-8
+
+    kill -KILL $second
+    wait_until serves
+    run sh-9
+    wait_until is_healthy
+    bramah --addresses 10.0.0.4:7501 --token-file shop.token counter incr /apps/shop/orders | grep -x 2
+    [[ $(bramah status) != *disagree* ]]
+    unset "${!BRAMAH_@}"
     # The verdicts on disk and clock depend on the machine.
-    { run sh-3 || true; } | grep '^PASS  settings'
-    wait_until eval "$(block sh-4 | sed 's/$/ \&\&/') true"
+    wait_until eval "{ run sh-10 || true; } | grep '^PASS  members: replica 4 answers at its client'"
+
+    kill -KILL $(jobs -p) || true
+    wait || true
+    start 2 3
+    run sh-11
+    wait_until is_healthy
 }
 
 walk_tls() {

@@ -1,5 +1,6 @@
 //! The real binary, from outside: its settings, its commands, its exit codes, and cells of real processes.
 
+mod access;
 mod acl;
 mod basic;
 mod check;

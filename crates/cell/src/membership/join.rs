@@ -36,9 +36,9 @@
 //! - If some members don't answer, the new ones must be a majority together with this one. It then waits for
 //!   the silent ones for [`Tuning::founding_wait`](crate::Tuning). One risk remains. This replica may have
 //!   lost its folder while *every* member with which the cell ever existed is silent for so long, *and* other
-//!   members that never took part in anything make up a majority with it. Then a second cell begins. To rule
-//!   this out, a new cell could begin only when all its members are up. Leaving out `--bootstrap` after the
-//!   first start rules it out, too.
+//!   members that never took part in anything make up a majority with it. Then a second cell begins. The
+//!   setting `bootstrap_unanimous` rules this out, because the wait then has no end. So does leaving out
+//!   `--bootstrap` after the first start.
 //! - If a member belongs to a cell with another number, which was made from another list of members, no cell
 //!   is established.
 //! - A replica that is to be the whole cell has nobody to ask. It listens for a while: if its cell has grown
@@ -116,6 +116,7 @@ async fn establish(replica: &Replica, participation: &Participation) -> bool {
     let members = others.len() + 1;
     let majority = members / 2 + 1;
     let mut since = None;
+    let mut silence = Reminder::later();
     if others.is_empty() {
         return is_alone(replica, participation).await;
     }
@@ -157,11 +158,18 @@ async fn establish(replica: &Replica, participation: &Participation) -> bool {
         }
         let silent: Vec<_> = others.iter().filter(|(id, _)| !new.contains(id)).map(|(id, _)| *id).collect();
         participation.set_waits_for(format!(" (no answer yet from {silent:?})"));
+        if silence.is_due() {
+            tracing::warn!(?silent, "waiting for these members to say whether the cell is new");
+        }
         if new.len() + 1 >= majority {
             let waited = since.get_or_insert_with(Instant::now).elapsed();
             let misses_first = silent.contains(&replica.config.first_member());
             if waited
-                >= replica.config.tuning.founding_wait * if misses_first { FIRST_MEMBER_WAITS } else { 1 }
+                >= replica.config.tuning.founding_wait.saturating_mul(if misses_first {
+                    FIRST_MEMBER_WAITS
+                } else {
+                    1
+                })
             {
                 tracing::warn!(
                     ?silent,

@@ -29,7 +29,9 @@ pub(crate) mod admin;
 pub(crate) mod backup;
 pub(crate) mod health;
 pub(crate) mod members;
+mod operator_call;
 pub(crate) mod other_sessions;
+pub(crate) mod access;
 
 pub(crate) mod sequencer;
 

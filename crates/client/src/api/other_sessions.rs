@@ -5,17 +5,11 @@ use std::time::Duration;
 use bramah_wire::limits::MAX_LEASE;
 use bramah_wire::sessions::sessions_client::SessionsClient;
 use bramah_wire::sessions::{self, SessionRequest};
-use bramah_wire::transport::channel;
 use serde::Serialize;
-use tonic::{Code, Status};
 
 use super::builder::ClientBuilder;
-use crate::error::{Error, with_causes};
-use crate::session::link::{self, TIMEOUTS};
-use crate::session::settings::check_deadline;
-
-/// How much longer than the replica the client waits, so that the answer can arrive.
-const ANSWER_MARGIN: Duration = Duration::from_millis(500);
+use super::operator_call::OperatorCall;
+use crate::error::Error;
 
 /// A session of any client, and what it holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -104,33 +98,16 @@ impl ClientBuilder {
     }
 
     async fn ask_about(&self, address: &str, session: u64, ends: bool) -> Result<SessionDetails, Error> {
-        check_deadline(self.deadline)?;
-        let (address, transport) = self.way_to(address).await?;
-        let unreachable = |why: String| failed(address, &Status::unavailable(why), false);
-        let channel = tokio::time::timeout(self.deadline, channel(transport, address, TIMEOUTS)).await;
-        let channel = channel.map_err(|_| unreachable("could not connect in time".into()))?;
-        let mut client = SessionsClient::new(channel.map_err(|error| unreachable(with_causes(&error)))?);
-        let deadline_ms = u32::try_from(self.deadline.as_millis()).unwrap_or(u32::MAX).max(1);
-        let request = self.token.sign(SessionRequest { session, deadline_ms }).await;
-        let request = request.map_err(|message| Error::InvalidArgument { message })?;
-        let asking = async { if ends { client.end(request).await } else { client.show(request).await } };
-        let lease = if ends { MAX_LEASE } else { Duration::ZERO };
-        let reply = tokio::time::timeout(self.deadline + lease + ANSWER_MARGIN, asking).await;
-        let reply = reply.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
-        reply.map(|reply| reply.into_inner().into()).map_err(|status| failed(address, &status, ends))
-    }
-}
-
-fn failed(address: &str, status: &Status, may_have_been_done: bool) -> Error {
-    let message = match status.code() {
-        Code::Unimplemented => format!("{address}: this replica cannot show sessions; upgrade its binary"),
-        _ => format!("{address}: {}", link::describe(status)),
-    };
-    match status.code() {
-        Code::NotFound => Error::NotFound { message: status.message().to_owned() },
-        Code::Unauthenticated => Error::Unauthenticated { message },
-        Code::PermissionDenied => Error::PermissionDenied { message },
-        Code::DeadlineExceeded => Error::DeadlineExceeded { message, may_have_been_done },
-        _ => Error::Unavailable { message, may_have_been_done, retry_after: Duration::ZERO },
+        let call = OperatorCall {
+            purpose: "show sessions",
+            changes: ends,
+            longer: if ends { MAX_LEASE } else { Duration::ZERO },
+        };
+        let request = |deadline_ms| SessionRequest { session, deadline_ms };
+        let send = |channel, request| async move {
+            let mut client = SessionsClient::new(channel);
+            if ends { client.end(request).await } else { client.show(request).await }
+        };
+        call.make(self, address, request, send).await.map(SessionDetails::from)
     }
 }

@@ -2,6 +2,7 @@
 
 mod reply;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,6 +104,12 @@ pub struct ReplicaStatus {
     pub history: u64,
     /// The keys and sessions of Consul's API; `None` unless the cell has served it.
     pub consul: Option<ConsulStatus>,
+    /// Warnings that leave the cell healthy, such as about its permissions.
+    pub notices: Vec<Warning>,
+    /// Its values of the settings that all replicas must share, with fingerprints for keys. Older replicas report none.
+    pub settings: BTreeMap<String, String>,
+    /// Whether any node has ACL names; `None` from an older replica.
+    pub uses_acls: Option<bool>,
 }
 
 /// The keys and sessions of Consul's API on one replica.
@@ -245,6 +252,9 @@ impl From<v1::StatusReply> for ReplicaStatus {
             traffic: reply.traffic.map(Traffic::from),
             keyspace: reply.keyspace.map(KeyspaceStatus::from),
             history: reply.history,
+            notices: reply.notices.into_iter().map(Warning::from).collect(),
+            settings: reply.settings.into_iter().map(|it| (it.key, it.value)).collect(),
+            uses_acls: reply.uses_acls,
             consul: reply.consul.map(|it| ConsulStatus {
                 keys: it.keys,
                 sessions: it.sessions,

@@ -257,7 +257,8 @@ impl State {
         match (key, op) {
             // The keyspace recognises copies and refuses callers by itself, and tells the sender in the effects.
             (None, Op::Plain(Command::Keyspace(call))) => {
-                let is_revoked = conditions.is_some_and(|conditions| self.check_token(conditions).is_err());
+                let is_revoked =
+                    conditions.is_some_and(|conditions| self.check_token(conditions, &principal).is_err());
                 let reply = self.call_keyspace(*call, &principal, is_revoked, changes.effects)?;
                 self.as_stored(Ok(reply))
             }
@@ -284,7 +285,7 @@ impl State {
         if !is_first && !planted::is(planted::Bug::ConsulCallRepeated) {
             return;
         }
-        let result = match conditions.map(|conditions| self.check_token(conditions)) {
+        let result = match conditions.map(|conditions| self.check_token(conditions, &caller.principal)) {
             Some(Err(revoked)) => Err(revoked.into()),
             _ => self.call_consul(operation, &caller.principal, &mut news.keys, |state, command| {
                 let changes = &mut Changes { events, effects, consul: &mut consul::News::default() };

@@ -35,6 +35,7 @@ impl DeleteTree {
     pub(crate) fn apply(self, state: &mut State, caller: &Caller, events: &mut Vec<Event>) -> Outcome {
         state.check_work(MAX_DELETED)?;
         let nodes_to_delete = self.nodes_to_delete(state, caller)?;
+        nodes_to_delete.iter().try_for_each(|path| state.check_guarded_keys(path))?;
         state.check_delays(nodes_to_delete.iter())?;
         let parent = self.path.parent();
         // Children before their directories.
@@ -80,6 +81,7 @@ impl Delete {
         {
             return Err(Refusal::NotEmpty { path: self.path, children });
         }
+        state.check_guarded_keys(&self.path)?;
         state.check_work(state.lock(&self.path).map_or(0, Lock::handle_count))?;
         state.check_delays(std::iter::once(&self.path))?;
         let parent = self.path.parent();

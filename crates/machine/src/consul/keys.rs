@@ -60,7 +60,7 @@ pub struct Keys {
     /// The cell time until which a key cannot be acquired. It outlives a deletion of the key.
     pub(crate) delays: OrdMap<Arc<str>, u64>,
     delays_by_end: OrdSet<(u64, Arc<str>)>,
-    /// No key without a row was deleted after this revision.
+    /// No key without a row was deleted after this revision. The index of a prefix is never lower.
     pub floor: u64,
     pub(super) bytes: u64,
 }
@@ -88,6 +88,11 @@ impl Keys {
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a Row)> + use<'a> {
         let following = self.rows.range::<_, str>((Bound::Included(first.max(prefix)), Bound::Unbounded));
         following.take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    /// Whether there is the key `name`, or one that begins with `name/`.
+    pub(crate) fn has_folder(&self, name: &str) -> bool {
+        self.get(name).is_some() || self.below(&format!("{name}/")).any(|(_, row)| row.entry().is_some())
     }
 
     pub fn count(&self) -> usize {
@@ -121,7 +126,7 @@ impl Keys {
             && let Some((revision, oldest)) = self.tombstones.remove_min()
         {
             self.bytes -= self.rows.remove(&oldest).map_or(0, |row| row.bytes(&oldest));
-            self.floor = revision;
+            self.floor = self.floor.max(revision);
         }
     }
 

@@ -19,6 +19,8 @@ pub use stamps::{AGENTS, NODES, Stamps, Subject};
 pub use table::Table;
 pub(crate) use txn::Limits;
 
+use crate::names::path::Path;
+
 /// From this cell version on, the table can be opened.
 pub const SINCE_VERSION: u32 = 7;
 /// The directory whose ACLs protect the keys.
@@ -31,3 +33,11 @@ pub const MAX_VALUE_BYTES: usize = 512 << 10;
 pub const MAX_KEY_BYTES: usize = 8 << 10;
 /// How many tombstones are kept, and how many stamps. Beyond that, a floor stands for the oldest.
 const MAX_REMEMBERED: usize = if cfg!(test) { 4 } else { 100_000 };
+
+/// The keys that have the ACLs of a directory: `app` for `/consul/app`, and the empty name for `/consul` itself.
+pub(crate) fn folder_of(directory: &Path) -> Option<&str> {
+    match directory.as_str().strip_prefix(ROOT)? {
+        "" => Some(""),
+        below => below.strip_prefix('/'),
+    }
+}

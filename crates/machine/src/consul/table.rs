@@ -57,6 +57,15 @@ impl Table {
         }
     }
 
+    /// Raises the index of every list, because a change of permissions may have changed what it shows (guarantee U-3).
+    pub(crate) fn raise_indexes(&mut self, tree_revision: u64) {
+        self.revision += 1;
+        self.keys.floor = self.revision;
+        self.sessions.changed = self.revision;
+        self.stamps = Stamps::at(tree_revision);
+        self.stamps.acls = tree_revision;
+    }
+
     /// Releases or deletes the keys of a session with one revision, and starts their lock-delay (guarantee U-2).
     pub(crate) fn end_session(&mut self, id: Uuid, now_ms: u64, changed: &mut Vec<Arc<str>>) {
         let Some(session) = self.sessions.remove(id) else { return };

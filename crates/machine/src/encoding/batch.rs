@@ -6,7 +6,8 @@
 //! count    u32 LE  requests that follow
 //! count ×  u32 LE  length of the request in bytes
 //!          ...     the request, postcard or tagged; if it has conditions, then the byte 0xC0 and these, postcard;
-//!                  if it is an opening, then the byte 0xC1 and an option, postcard, for each of its options
+//!                  if it is an opening, then the byte 0xC1 and an option, postcard, for each of its options;
+//!                  if its token has a generation, then the byte 0xC2 and that, postcard
 //! wall     u64 LE  in version 3: the time of day at the leader, in milliseconds since the Unix epoch
 //! ```
 
@@ -37,6 +38,7 @@ const HEADER_BYTES: usize = 1 + 8 + 4;
 const LENGTH_BYTES: usize = 4;
 const CONDITIONS_FOLLOW: u8 = 0xc0;
 const OPTION_FOLLOWS: u8 = 0xc1;
+const GENERATION_FOLLOWS: u8 = 0xc2;
 /// What a [`Request`] has in place of a tagged command.
 const PLACEHOLDER: Command = Command::PassTime;
 
@@ -222,6 +224,10 @@ fn with_conditions(mut request: Vec<u8>, conditions: &Conditions) -> Result<Vec<
     }
     for option in &conditions.opening {
         request = postcard::to_extend(&(OPTION_FOLLOWS, option), request).map_err(encoding)?;
+    }
+    if conditions.token_generation > 0 {
+        request = postcard::to_extend(&(GENERATION_FOLLOWS, conditions.token_generation), request)
+            .map_err(encoding)?;
     }
     Ok(request)
 }
@@ -511,6 +517,10 @@ impl Decoded {
             let (option, after) = postcard::take_from_bytes(more).map_err(|error| bad(error.to_string()))?;
             conditions.get_or_insert(Conditions::NONE).opening.push(option);
             rest = after;
+        }
+        if let (Some(conditions), [GENERATION_FOLLOWS, more @ ..]) = (&mut conditions, rest) {
+            (conditions.token_generation, rest) =
+                postcard::take_from_bytes(more).map_err(|error| bad(error.to_string()))?;
         }
         if !rest.is_empty() {
             return Err(bad(format!("{} bytes follow it", rest.len())));

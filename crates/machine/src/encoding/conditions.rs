@@ -17,6 +17,7 @@ use crate::results::outcome::Refusal;
 use crate::results::rejection::Rejection;
 use crate::sessions::idempotency::{KeptAnswer, MAX_KEYS_BYTES};
 use crate::state::State;
+use crate::version::ACCESS_VERSION;
 
 /// How long the last step on a subject is remembered: longer than any request lasts.
 const STEP_RETENTION_MS: u64 = 130_000;
@@ -39,6 +40,10 @@ pub struct Conditions {
     #[serde(skip)]
     #[doc(hidden)]
     pub opening: Vec<OpenOption>,
+    /// The generation of `token`. One above 0 needs cell version 8.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub token_generation: u64,
 }
 
 /// Marks a numbered command as a step on a subject, such as a lock.
@@ -60,8 +65,19 @@ impl SessionStep {
 
 impl Conditions {
     /// No conditions.
-    pub const NONE: Conditions =
-        Conditions { token: None, step: None, created_by: None, mounted: None, opening: Vec::new() };
+    pub const NONE: Conditions = Conditions {
+        token: None,
+        step: None,
+        created_by: None,
+        mounted: None,
+        opening: Vec::new(),
+        token_generation: 0,
+    };
+}
+
+/// Whether a principal's tokens of this generation were revoked by its name.
+pub fn is_superseded(state: &State, principal: &Principal, generation: u64) -> bool {
+    state.version >= ACCESS_VERSION && generation < state.tree.acls.token_generation(principal)
 }
 
 #[doc(hidden)]
@@ -103,9 +119,17 @@ impl State {
         Ok(())
     }
 
-    pub(crate) fn check_token(&self, conditions: &Conditions) -> Result<(), Rejection> {
+    pub(crate) fn check_token(
+        &self,
+        conditions: &Conditions,
+        principal: &Principal,
+    ) -> Result<(), Rejection> {
         match conditions.token {
-            Some(token) if self.is_revoked(&token) => Err(Rejection::TokenRevoked),
+            Some(token)
+                if self.is_revoked(&token) || is_superseded(self, principal, conditions.token_generation) =>
+            {
+                Err(Rejection::TokenRevoked)
+            }
             _ => Ok(()),
         }
     }
@@ -119,11 +143,13 @@ impl State {
     ) -> Result<(), Rejection> {
         match op {
             Op::Plain(_) | Op::WriteMap(_) => {
-                self.check_token(conditions)?;
+                self.check_token(conditions, &caller.principal)?;
                 conditions.mounted.iter().try_for_each(|path| check_mounted(self, path))?;
                 Ok(self.check_created_by(conditions, op, caller)?)
             }
-            Op::Mirror(_) | Op::MalformedMirror | Op::Consul(_) => self.check_token(conditions),
+            Op::Mirror(_) | Op::MalformedMirror | Op::Consul(_) => {
+                self.check_token(conditions, &caller.principal)
+            }
             // The leader sends these for no client.
             Op::SetCapacity(_)
             | Op::NameHistory { .. }
@@ -153,7 +179,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Request, SetContents};
+    use crate::command::{RaiseVersion, Request, SetContents};
     use crate::encoding::batch::{Batch, BatchBuilder};
     use crate::restore::secrets::batch_without_secrets;
     use crate::results::outcome::Outcome;
@@ -184,6 +210,24 @@ mod tests {
             assert_eq!(apply(&mut cell, key("k"), increment("/n", 1), with(0xab)), first);
             apply(&mut cell, Identity::Anonymous, increment("/n", 1), with(1)).unwrap();
             assert_eq!(cell.value("/n"), 2);
+        }
+    }
+
+    #[test]
+    fn tokens_below_the_generation_of_their_principal_write_nothing_from_version_8_on() {
+        for (version, name, token_generation, is_done) in [
+            (7, "ann b", 0, true),
+            (8, "ann b", 0, false),
+            (8, "ann b", 4, false),
+            (8, "ann b", 5, true),
+            (8, "ann", 0, true),
+        ] {
+            let mut cell = Cell::with(&["/acl"]);
+            cell.run(Command::RaiseVersion(RaiseVersion { to: version })).unwrap();
+            cell.run(set("/acl/revoked-tokens", "generation 5 ann b\r\ngeneration 2 ann b\n")).unwrap();
+            let sender = Identity::sessionless(Principal::named(name).unwrap(), None);
+            let conditions = Conditions { token: Some([1; 16]), token_generation, ..Conditions::NONE };
+            assert_eq!(apply(&mut cell, sender, open_session(5_000), conditions).is_ok(), is_done);
         }
     }
 

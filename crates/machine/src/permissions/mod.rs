@@ -13,6 +13,9 @@ mod refusals;
 mod lockout;
 mod commands;
 mod reading;
+pub(crate) mod audit;
+pub(crate) mod gaps;
+pub(crate) mod closed_cell;
 mod old_names;
 #[cfg(test)]
 mod tests;

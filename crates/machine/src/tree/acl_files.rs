@@ -1,6 +1,7 @@
 //! The principals of each ACL. The files in `/acl` are parsed when they change, and not for each node that
 //! they govern.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -25,6 +26,8 @@ struct AclFile {
     lists_anybody: bool,
     /// For [`REVOKED_TOKENS`], the ids in it, sorted.
     tokens: Vec<u128>,
+    /// For [`REVOKED_TOKENS`], the least generation that the tokens of a principal must have.
+    generations: BTreeMap<Box<str>, u64>,
 }
 
 impl AclFile {
@@ -49,6 +52,7 @@ impl AclFile {
             more: Vec::new(),
             lists_anybody,
             tokens: Vec::new(),
+            generations: BTreeMap::new(),
         };
         let mut more = Vec::new();
         for_each_name(contents, |name| {
@@ -87,6 +91,7 @@ impl AclFiles {
             let mut read = AclFile::read(file.contents());
             if name == REVOKED_TOKENS {
                 read.tokens = token_ids(file.contents());
+                read.generations = generations(file.contents());
             }
             self.0.insert(Arc::from(name), Arc::new(read));
         }
@@ -113,6 +118,14 @@ impl AclFiles {
         file.is_some_and(|file| file.tokens.binary_search(&u128::from_be_bytes(*token)).is_ok())
     }
 
+    pub(crate) fn token_generation(&self, principal: &Principal) -> u64 {
+        self.0
+            .get(REVOKED_TOKENS)
+            .and_then(|file| file.generations.get(principal.name()))
+            .copied()
+            .unwrap_or(0)
+    }
+
     /// Whether an ACL lists any principal at all.
     pub(crate) fn lists_anybody(&self, acl: &str) -> bool {
         self.0.get(acl).is_some_and(|file| file.lists_anybody)
@@ -125,6 +138,30 @@ fn token_ids(contents: &[u8]) -> Vec<u128> {
     let mut ids: Vec<u128> = text_lines(contents).iter().filter_map(id).collect();
     ids.sort_unstable();
     ids
+}
+
+/// The line in the list of revoked tokens that revokes all of a principal's tokens below this generation.
+pub fn generation_line(principal: &Principal, generation: u64) -> String {
+    format!("generation {generation} {}", principal.name())
+}
+
+/// The least generation that a principal's tokens must have, according to this list of revoked tokens.
+pub fn token_generation(list: &[u8], principal: &Principal) -> u64 {
+    generations(list).remove(principal.name()).unwrap_or(0)
+}
+
+/// The highest line of a principal counts, because a restore joins two lists.
+fn generations(contents: &[u8]) -> BTreeMap<Box<str>, u64> {
+    let parse = |line: &String| {
+        let (generation, name) = line.trim().strip_prefix("generation ")?.split_once(' ')?;
+        Some((Box::from(name), generation.parse::<u64>().ok()?))
+    };
+    let mut highest = BTreeMap::new();
+    for (name, generation) in text_lines(contents).iter().filter_map(parse) {
+        let known = highest.entry(name).or_insert(0);
+        *known = generation.max(*known);
+    }
+    highest
 }
 
 /// The name of the ACL whose file this is.

@@ -3,17 +3,20 @@
 use bramah_consul::agent_calls::{Holdings, Join};
 use bramah_consul::fields::undecodable;
 use bramah_consul::keeper::{Finding, Findings};
+use bramah_consul::names;
 use bramah_consul::problem::{Kind, Result, unsupported};
-use bramah_consul::records::{Checks, Health};
+use bramah_consul::records::{Checks, Health, Service};
 use bramah_dns::direct::{Reply, Responder, Transport};
 use bramah_dns::internal::MAX_CONSUL_UDP_BYTES;
+use bramah_machine::internal::consul::Rights;
 
 use crate::answer::Answer;
 use crate::blocking::Scene;
 use crate::call::Call;
+use crate::catalog::Instance;
 use crate::draft::Draft;
 use crate::failures::denied_file;
-use crate::files::node_path;
+use crate::files::{self, node_path};
 
 fn node_of(call: &Call) -> Result<&str> {
     let only_there =
@@ -27,7 +30,7 @@ pub(super) async fn reload(call: &Call) -> Result<Answer> {
 }
 
 pub(super) async fn leave(call: &Call) -> Result<Answer> {
-    node_of(call)?;
+    call.permit_node(node_of(call)?).await?;
     call.edit_own(&|draft| {
         draft.remove_node();
         Ok(())
@@ -37,6 +40,7 @@ pub(super) async fn leave(call: &Call) -> Result<Answer> {
 
 /// Removes the node of a dead agent.
 pub(super) async fn force_leave(call: &Call) -> Result<Answer> {
+    call.permit_node(call.name()).await?;
     let remove = |draft: &mut Draft<'_>| {
         if draft.host.agent_runs || !draft.node.as_ref().is_some_and(|node| node.has_agent) {
             return Err(Kind::Refused.because(format_args!("no failed agent has the name {:?}", call.name())));
@@ -49,9 +53,9 @@ pub(super) async fn force_leave(call: &Call) -> Result<Answer> {
 
 pub(super) async fn join(call: &Call) -> Result<Answer> {
     let name = node_of(call)?;
+    call.permit_node(name).await?;
     let join: Join = serde_json::from_slice(&call.body).map_err(undecodable)?;
     if join.remembered.is_none() {
-        call.permit_node(name).await?;
         call.consul.repair(name, &doubt_if_dead).await?;
     }
     let history = call.consul.front.cell.read(|state| state.history().id);
@@ -59,22 +63,31 @@ pub(super) async fn join(call: &Call) -> Result<Answer> {
         if let Some(remembered) =
             join.remembered.as_ref().filter(|it| draft.node.is_none() || it.history != history)
         {
-            draft.remove_node();
-            draft.node = Some(remembered.node.clone());
-            remembered
-                .services
-                .iter()
-                .for_each(|service| *draft.service(&service.id) = Some(service.clone()));
+            bring_back(call, draft, remembered);
         }
         configure(draft, &join)
     })
     .await
 }
 
+/// Makes a node what its agent remembers. Services that the agent may not write stay as the cell has them.
+fn bring_back(call: &Call, draft: &mut Draft<'_>, Holdings { node, services, .. }: &Holdings) {
+    let rights = Rights { state: &call.consul.front.cell.view(), principal: &call.caller.identity.principal };
+    let may_write =
+        |service: &&Service| rights.may_write(&files::directory(&names::of_service(&service.name)));
+    for service in draft.host.registered().map(|instance| &instance.service).filter(may_write) {
+        *draft.service(&service.id) = None;
+    }
+    draft.node = Some(node.clone());
+    for service in services.iter().filter(may_write) {
+        *draft.service(&service.id) = Some(service.clone());
+    }
+}
+
 /// After a host has been down, its services count as healthy only once their checks have passed again.
 fn doubt_if_dead(draft: &mut Draft<'_>) {
     let Some(node) = draft.host.node().filter(|node| !node.is_alive()) else { return };
-    let ids = node.checks.keys().chain(draft.host.owners.keys());
+    let ids = node.checks.keys().chain(draft.host.claims.keys().map(|(id, _)| id));
     draft.apply(&ids.map(|id| (id.clone(), Finding::Result(Health::Critical, String::new()))).collect());
 }
 
@@ -112,7 +125,14 @@ pub(super) fn holdings(Scene { call, catalog, rights, .. }: Scene<'_>) -> Result
         return Err(denied_file(&node_path(name)));
     }
     let host = catalog.host(name).cloned().unwrap_or_default();
-    let services = host.registered().map(|it| it.service.clone()).collect();
+    let with_own_checks = |instance: &Instance| {
+        let mut service = instance.service.clone();
+        service
+            .checks
+            .retain(|id, _| host.owner(id).is_some_and(|owner| owner.file.path == instance.file.path));
+        service
+    };
+    let services = host.registered().map(with_own_checks).collect();
     Ok(Answer::json(host.node().map(|node| Holdings {
         history: rights.state.history().id,
         node: node.clone(),

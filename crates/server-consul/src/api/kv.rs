@@ -28,10 +28,10 @@ fn get(Scene { call, table, rights, .. }: Scene<'_>) -> Result<Answer> {
     }
 }
 
-fn list(Scene { call, table, rights, .. }: Scene<'_>) -> Result<Answer> {
+fn list(scene @ Scene { call, table, rights, .. }: Scene<'_>) -> Result<Answer> {
     let (prefix, only_keys) = (call.name(), call.target.has("keys"));
     let live = table.keys.below(prefix).filter_map(|(key, row)| Some((&**key, &**row.entry()?)));
-    let found = Vec::from_iter(live.filter(|(key, _)| rights.may(key, Right::Read)));
+    let found = Vec::from_iter(live.filter(|(key, _)| scene.admits(rights.may(key, Right::Read))));
     if found.is_empty() && !(only_keys && prefix.is_empty()) {
         return Ok(Answer::default().with(StatusCode::NOT_FOUND));
     }

@@ -24,12 +24,18 @@ impl<'a> Scene<'a> {
         pairs.all(|(key, value)| node.meta.get(key).is_some_and(|own| own == value))
     }
 
-    fn lists(self, instance: &Instance) -> bool {
-        self.catalog.shows(instance, self.permissions) && self.selects(self.catalog.node_of(instance).0)
+    pub(super) fn node_of(self, instance: &'a Instance) -> (&'a Node, &'a File) {
+        self.catalog.shown_node_of(instance, self.permissions)
+    }
+
+    fn lists(self, instance: &'a Instance) -> bool {
+        self.admits(self.catalog.shows(instance, self.permissions)) && self.selects(self.node_of(instance).0)
     }
 
     pub(super) fn node_at(self, host: &'a Host) -> Option<(&'a Node, &'a File)> {
-        self.catalog.shown_node(host, self.permissions).filter(|(node, _)| self.selects(node))
+        let shown = self.catalog.shown_node(host, self.permissions);
+        self.admits(shown.is_some() || (host.node.is_none() && host.instances.is_empty()));
+        shown.filter(|(node, _)| self.selects(node))
     }
 
     pub(super) fn instances_at(self, host: &'a Host) -> impl Iterator<Item = &'a Instance> {
@@ -37,7 +43,7 @@ impl<'a> Scene<'a> {
     }
 
     pub(super) fn checks_of(self, instance: &'a Instance) -> impl Iterator<Item = PlacedCheck<'a>> {
-        PlacedCheck::of_instance(instance, self.catalog.node_of(instance).0)
+        PlacedCheck::of_instance(instance, self.node_of(instance).0)
     }
 
     /// In the order of their ids.
@@ -99,7 +105,7 @@ pub(super) fn services(scene: Scene<'_>) -> Result<Answer> {
 
 pub(super) fn service(scene: Scene<'_>) -> Result<Answer> {
     Ok(Answer::list(
-        scene.instances().map(|it| shapes::service_node(it, scene.catalog.node_of(it).0, scene.datacenter())),
+        scene.instances().map(|it| shapes::service_node(it, scene.node_of(it).0, scene.datacenter())),
     ))
 }
 
@@ -108,7 +114,7 @@ pub(super) fn health_of_service(scene: Scene<'_>) -> Result<Answer> {
     let instances =
         scene.instances().filter(|it| !only_passing || scene.catalog.health_of(it) == Health::Passing);
     Ok(Answer::list(instances.map(|instance| {
-        let node = scene.catalog.node_of(instance);
+        let node = scene.node_of(instance);
         object! {
             "Node": shapes::node(node, scene.datacenter()),
             "Service": shapes::service(&instance.service, Some(&instance.file), None),

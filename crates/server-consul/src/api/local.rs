@@ -56,7 +56,7 @@ pub(super) fn checks(scene: Scene<'_>) -> Result<Answer> {
 
 /// The health of an instance, and whether maintenance is its cause.
 fn standing(scene: Scene<'_>, instance: &Instance) -> (Health, bool) {
-    let mut checks = scene.catalog.node_of(instance).0.checks.iter().chain(instance.checks());
+    let mut checks = scene.node_of(instance).0.checks.iter().chain(instance.checks());
     (scene.catalog.health_of(instance), checks.any(|(_, check)| check.is_maintenance))
 }
 
@@ -66,7 +66,7 @@ fn name_of((health, is_maintenance): (Health, bool)) -> &'static str {
 
 fn summary<'a>(scene: Scene<'a>, instance: &'a Instance) -> impl Serialize {
     let of_node =
-        shapes::PlacedCheck::of_node(scene.catalog.node_of(instance)).filter(|check| check.id != SERF_HEALTH);
+        shapes::PlacedCheck::of_node(scene.node_of(instance)).filter(|check| check.id != SERF_HEALTH);
     object! {
         "AggregatedStatus": name_of(standing(scene, instance)),
         "Service": shapes::service(&instance.service, None, None),

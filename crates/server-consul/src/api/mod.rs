@@ -99,6 +99,13 @@ const ROUTES: &[(&str, Handler)] = &[
     (agent_calls::DNS, put!(Read, agents::dns)),
 ];
 
+/// Each method of each route, such as `PUT kv/`.
+pub fn consul_routes() -> impl Iterator<Item = String> {
+    ROUTES.iter().flat_map(|(path, handler)| {
+        handler.methods().split(',').map(move |method| format!("{method} {path}"))
+    })
+}
+
 /// The handler of a path, and where the name begins in it.
 pub(crate) fn route(method: &Method, path: &str) -> Result<(Handler, usize)> {
     let matches =
@@ -108,11 +115,7 @@ pub(crate) fn route(method: &Method, path: &str) -> Result<(Handler, usize)> {
         .find(matches)
         .or((path == "kv").then_some(&("kv", Keys)))
         .ok_or_else(|| unknown(path))?;
-    let allowed = match handler {
-        Keys => "GET,PUT,DELETE",
-        Query(..) | Get(_) => "GET",
-        Put(..) => "PUT",
-    };
+    let allowed = handler.methods();
     match allowed.split(',').any(|allowed| method == allowed) {
         true => Ok((*handler, route.len())),
         false => Err(Kind::WrongMethod { allowed }.because(format_args!("method {method} not allowed"))),
@@ -136,6 +139,14 @@ fn unknown(path: &str) -> Problem {
 }
 
 impl Handler {
+    fn methods(self) -> &'static str {
+        match self {
+            Keys => "GET,PUT,DELETE",
+            Query(..) | Get(_) => "GET",
+            Put(..) => "PUT",
+        }
+    }
+
     pub(crate) fn kind(self, method: &Method) -> RequestKind {
         match self {
             Keys if method != Method::GET => RequestKind::Write,

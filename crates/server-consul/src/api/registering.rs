@@ -4,10 +4,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bramah_consul::fields::{self, Fields};
+use bramah_consul::names;
 use bramah_consul::probe::address_of;
 use bramah_consul::problem::{Kind, Problem, Result, invalid, unsupported};
 use bramah_consul::records::{Check, Health, Node, Probe, SERF_HEALTH};
 use bramah_consul::registrations::{self, Heartbeat, LoneCheck};
+use bramah_machine::Path;
 use bramah_server_front::encryption::is_loopback;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
@@ -16,6 +18,7 @@ use super::check_datacenter;
 use crate::answer::Answer;
 use crate::call::Call;
 use crate::draft::Draft;
+use crate::files;
 
 /// A check whose host takes longer to resolve is accepted. Each probe examines its address anyway.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(1);
@@ -39,8 +42,8 @@ impl Call {
         self.caller.address.filter(|_| self.agent.is_none()).map(|address| address.ip().to_canonical())
     }
 
-    /// Refuses a check that its keeper may not run (guarantee U-5), and notes who has asked for it.
-    async fn admit(&self, check: &mut Check) -> Result<()> {
+    /// Refuses a check that its keeper may not run (guarantee U-5), and notes who has asked for it. `file` is to hold the check.
+    async fn admit(&self, check: &mut Check, file: &Path) -> Result<()> {
         let Some(definition) = &mut check.definition else { return Ok(()) };
         if matches!(definition.probe, Probe::Script { .. }) {
             return Err(unsupported(
@@ -50,7 +53,8 @@ impl Call {
         let (Some(caller), Ok(Some(address))) = (self.direct_address(), address_of(&definition.probe)) else {
             return Ok(());
         };
-        self.permit_node(self.own_node()).await?;
+        // A stranger must not make the replica look up names.
+        self.permit_file(file).await?;
         // The loopback of the leader is the caller's only if the whole cell is on this machine.
         let is_local = || {
             self.consul.front.cell.members().iter().all(|(_, member, _)| is_loopback(&member.peer_address))
@@ -73,8 +77,10 @@ pub(super) async fn service(call: &Call) -> Result<Answer> {
     {
         service.address = caller.to_string();
     }
+    let file =
+        files::path(&names::of_service(&service.name), &names::of_instance(call.own_node(), &service.id));
     for check in service.checks.values_mut() {
-        call.admit(check).await?;
+        call.admit(check, &file).await?;
     }
     let replaces_checks = call.target.switch("replace-existing-checks")?;
     call.edit_own(&|draft| draft.put_service(service.clone(), |_| !replaces_checks)).await
@@ -90,7 +96,10 @@ pub(super) async fn remove_service(call: &Call) -> Result<Answer> {
 pub(super) async fn check(call: &Call) -> Result<Answer> {
     let LoneCheck { id, service, mut check } =
         registrations::agent_check(Fields::of(&fields::parse(&call.body)?)?)?;
-    call.admit(&mut check).await?;
+    call.consul.barrier(&call.caller).await?;
+    let host = call.consul.catalog().await?.host(call.own_node()).cloned().unwrap_or_default();
+    let of_service = service.as_ref().and_then(|id| host.with_id(id).next()).map(|it| it.file.path.clone());
+    call.admit(&mut check, &of_service.unwrap_or_else(|| files::node_path(call.own_node()))).await?;
     call.edit_own(&|draft| draft.put_check(service.as_deref(), &id, check.clone())).await
 }
 
@@ -138,6 +147,7 @@ pub(super) async fn service_maintenance(call: &Call) -> Result<Answer> {
 }
 
 pub(super) async fn node_maintenance(call: &Call) -> Result<Answer> {
+    call.permit_node(call.own_node()).await?;
     maintenance(call, None, "_node_maintenance", "Node").await
 }
 

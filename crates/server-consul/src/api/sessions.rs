@@ -109,18 +109,24 @@ pub(super) async fn renew(call: &Call) -> Result<Answer> {
     }
 }
 
-pub(super) fn info(Scene { call, table, rights, .. }: Scene<'_>) -> Result<Answer> {
+pub(super) fn info(scene @ Scene { call, table, rights, .. }: Scene<'_>) -> Result<Answer> {
     let found = Uuid::parse(required(call, "session")?).and_then(|id| Some((id, table.sessions.get(id)?)));
-    Ok(Answer::list(found.into_iter().filter(|(_, session)| rights.owns(session)).map(shapes::session)))
+    Ok(Answer::list(
+        found.into_iter().filter(|(_, session)| scene.admits(rights.owns(session))).map(shapes::session),
+    ))
 }
 
-pub(super) fn list(Scene { table, rights, .. }: Scene<'_>) -> Result<Answer> {
-    Ok(Answer::list(table.sessions.iter().filter(|(_, session)| rights.owns(session)).map(shapes::session)))
+pub(super) fn list(scene @ Scene { table, rights, .. }: Scene<'_>) -> Result<Answer> {
+    Ok(Answer::list(
+        table.sessions.iter().filter(|(_, session)| scene.admits(rights.owns(session))).map(shapes::session),
+    ))
 }
 
-pub(super) fn of_node(Scene { call, table, rights, .. }: Scene<'_>) -> Result<Answer> {
+pub(super) fn of_node(scene @ Scene { call, table, rights, .. }: Scene<'_>) -> Result<Answer> {
     let node = required(call, "node name")?;
-    let found =
-        table.sessions.iter().filter(|(_, it)| it.terms.node.eq_ignore_ascii_case(node) && rights.owns(it));
+    let found = table
+        .sessions
+        .iter()
+        .filter(|(_, it)| it.terms.node.eq_ignore_ascii_case(node) && scene.admits(rights.owns(it)));
     Ok(Answer::list(found.map(shapes::session)))
 }

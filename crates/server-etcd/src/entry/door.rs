@@ -29,6 +29,9 @@ impl Etcd {
         connection: &Connection,
     ) -> Result<Caller, Status> {
         let (authenticator, shown) = (&self.front.authenticator, etcd_token(headers));
+        authenticator
+            .refuse_until_closed()
+            .map_err(|failure| Status::new(Code::Unavailable, failure.message))?;
         let identify = |token| authenticator.identify_anybody(token, &connection.certified);
         let of_cell =
             shown.filter(|_| authenticator.accepts_tokens()).and_then(|text| identify(Some(text)).ok());
@@ -101,7 +104,28 @@ impl Handler {
                     |state: &State| state.permit_import(&caller.identity.principal, caller.token.as_ref());
                 Box::pin(self.check(permit)).await?
             }
+            Method::LeaseGrant
+            | Method::LeaseRevoke
+            | Method::LeaseKeepAlive
+            | Method::LeaseTimeToLive
+            | Method::LeaseLeases
+                if self.etcd.hub.is_restricted() =>
+            {
+                Box::pin(self.check(|state| self.permit_leases(state))).await?
+            }
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// etcd's Auth protects a lease only by its keys. In a cell with ACLs, a principal must also be one of its users.
+    fn permit_leases(&self, state: &State) -> Result<(), Error> {
+        let auth = state.keyspace().auth();
+        let principal = &self.caller.identity.principal;
+        let is_only_principal =
+            self.caller.token.is_none() && !principal.name().is_empty() && !principal.is_superuser();
+        if is_only_principal && state.uses_acls() && auth.is_enabled() {
+            auth.user(principal.name()).map_err(|_| Error::PermissionDenied)?;
         }
         Ok(())
     }

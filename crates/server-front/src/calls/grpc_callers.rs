@@ -24,7 +24,9 @@ pub fn identify<T>(front: &Front, request: &Request<T>) -> Result<(Identity, Sen
 /// For calls that everybody may make, unless the replica refuses anonymous callers.
 pub fn refuse_strangers<T>(front: &Front, request: &Request<T>) -> Result<(), Status> {
     if front.authenticator.requires_identity() {
-        identify(front, request).map_err(status)?;
+        let token = bearer_token(request.metadata().as_ref()).map_err(status)?;
+        let connection = Connection::of(request.extensions());
+        front.authenticator.identify_monitor(token, &connection.certified).map_err(status)?;
     }
     Ok(())
 }

@@ -7,9 +7,12 @@
 //! its barrier, and a write carries the token into the log as one of its [conditions](Identity::conditions).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bramah_cell::WallClock;
+use bramah_machine::internal::ACCESS_VERSION;
+use bramah_machine::internal::access::{is_blank, is_superseded};
 use bramah_machine::{Conditions, HISTORY_VERSION, Path, Principal, State};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
@@ -42,6 +45,8 @@ pub struct Policy {
     pub by_certificate: bool,
     /// Whether callers without a proof are refused.
     pub requires_identity: bool,
+    /// Whether all callers must wait until a new cell has its first ACLs.
+    pub awaits_closing: AtomicBool,
 }
 
 /// Identifies callers by their tokens and certificates.
@@ -67,7 +72,11 @@ enum Proof {
     None,
     Certificate,
     /// With the key that has signed it.
-    Token(TokenId, TokenKey),
+    Token {
+        id: TokenId,
+        generation: u64,
+        key: TokenKey,
+    },
 }
 
 /// What the certificate of a connection says. It is decoded once for all requests.
@@ -79,21 +88,22 @@ impl Identity {
     }
 
     pub fn has_token(&self) -> bool {
-        matches!(self.proof, Proof::Token(..))
+        matches!(self.proof, Proof::Token { .. })
     }
 
     /// Whether this state has the revocation of its token.
     pub fn is_revoked_in(&self, state: &State) -> bool {
-        matches!(&self.proof, Proof::Token(id, _) if state.is_revoked(&id.0))
+        matches!(&self.proof, Proof::Token { id, generation, .. }
+            if state.is_revoked(&id.0) || is_superseded(state, &self.principal, *generation))
     }
 
     /// The conditions for a write of this caller. `version` gives that of the cell.
     pub fn conditions(&self, version: impl FnOnce() -> u32) -> Conditions {
         let mut conditions = Conditions::NONE;
-        if let Proof::Token(id, _) = self.proof
-            && version() >= HISTORY_VERSION
-        {
-            conditions.token = Some(id.0);
+        if let Proof::Token { id, generation, .. } = self.proof {
+            let version = version();
+            conditions.token = (version >= HISTORY_VERSION).then_some(id.0);
+            conditions.token_generation = if version >= ACCESS_VERSION { generation } else { 0 };
         }
         conditions
     }
@@ -134,6 +144,16 @@ impl Authenticator {
 
     /// The caller that shows this token on such a connection, unless the replica refuses it.
     pub fn identify(&self, token: Option<&str>, connection: &Certified) -> Result<Identity, v1::Failure> {
+        self.refuse_until_closed()?;
+        self.identify_monitor(token, connection)
+    }
+
+    /// Identifies a caller that only asks how the replica is, which it may before a new cell is closed.
+    pub fn identify_monitor(
+        &self,
+        token: Option<&str>,
+        connection: &Certified,
+    ) -> Result<Identity, v1::Failure> {
         let identity = self.identify_anybody(token, connection)?;
         if self.is_stranger(&identity) {
             return Err(unauthenticated(STRANGER));
@@ -141,7 +161,23 @@ impl Authenticator {
         Ok(identity)
     }
 
-    /// The same for a protocol that has further proofs. It must refuse [strangers](Authenticator::is_stranger) itself.
+    /// Fails while the state lacks the ACLs that the cell is to begin with (guarantee A-10).
+    pub fn refuse_until_closed(&self) -> Result<(), v1::Failure> {
+        if !self.policy.awaits_closing.load(Ordering::Relaxed) || !self.look(is_blank) {
+            return Ok(());
+        }
+        let message =
+            "this replica does not have the ACLs of its cell yet; a new cell waits for all its members"
+                .to_owned();
+        Err(v1::Failure { code: Code::Unavailable.into(), message, ..v1::Failure::default() })
+    }
+
+    pub(crate) fn note_closed(&self) {
+        self.policy.awaits_closing.store(false, Ordering::Relaxed);
+    }
+
+    /// Identifies the caller of a protocol that has further proofs. That must refuse [strangers](Authenticator::is_stranger)
+    /// and [early callers](Authenticator::refuse_until_closed) itself.
     pub fn identify_anybody(
         &self,
         token: Option<&str>,
@@ -165,8 +201,8 @@ impl Authenticator {
 
     fn by_token(&self, token: &str) -> Result<Identity, TokenError> {
         let (principal, key) = self.policy.keys.verify(token, self.clock.now_ms() / 1_000)?;
-        let TokenInfo { id, expires, .. } = TokenInfo::of(token)?;
-        Ok(Identity { principal, proof: Proof::Token(id, key), expires })
+        let TokenInfo { id, expires, generation, .. } = TokenInfo::of(token)?;
+        Ok(Identity { principal, proof: Proof::Token { id, generation, key }, expires })
     }
 
     /// Fails if the proof of an identity has ended, as far as this replica knows.
@@ -174,12 +210,12 @@ impl Authenticator {
         let principal = || identity.principal.clone();
         let ago_s = identity.expires.and_then(|expires| (self.clock.now_ms() / 1_000).checked_sub(expires));
         let error = match (&identity.proof, ago_s) {
-            (Proof::Token(..), Some(ago_s)) => TokenError::Expired { principal: principal(), ago_s },
-            (Proof::Token(..), _) if self.look(|state| identity.is_revoked_in(state)) => {
+            (Proof::Token { .. }, Some(ago_s)) => TokenError::Expired { principal: principal(), ago_s },
+            (Proof::Token { .. }, _) if self.look(|state| identity.is_revoked_in(state)) => {
                 let revoked = unauthenticated(TokenError::Revoked { principal: principal() });
                 return Err(v1::Failure { reason: v1::failure::Reason::TokenRevoked.into(), ..revoked });
             }
-            (Proof::Token(_, key), _) if !self.policy.keys.contains(key) => TokenError::WrongKey,
+            (Proof::Token { key, .. }, _) if !self.policy.keys.contains(key) => TokenError::WrongKey,
             (_, Some(_)) => {
                 let name = principal();
                 return Err(unauthenticated(format!(
@@ -298,7 +334,7 @@ mod tests {
     }
 
     fn policy(key: Option<TokenKey>) -> Policy {
-        Policy { keys: Arc::new(TokenKeys::of(key)), by_certificate: true, requires_identity: false }
+        Policy { keys: Arc::new(TokenKeys::of(key)), by_certificate: true, ..Policy::default() }
     }
 
     /// Its clock begins now, and follows the time of the test.

@@ -16,5 +16,12 @@ pub mod authenticator;
 
 use std::time::Duration;
 
+use sha2::{Digest, Sha256};
+
 /// How often a replica looks for revoked tokens, and for keys that were added or removed.
 const CHECK_REVOKED: Duration = Duration::from_secs(1);
+
+/// A short text by which people can tell keys apart.
+pub(crate) fn fingerprint(bytes: &[u8]) -> String {
+    Sha256::digest(bytes)[..6].iter().map(|byte| format!("{byte:02x}")).collect()
+}

@@ -2,6 +2,7 @@
 //!
 //! A token is `base64url(body ‖ mac)` without padding. The body contains the version, 1, in one byte; the
 //! time of expiry in seconds since 1970 in 8 bytes, big-endian, or 0 for none; and the name of the principal.
+//! Version 2 has a generation in 8 bytes before the name. A token of version 1 has the generation 0.
 //! The MAC is HMAC-SHA256 (RFC 2104) of a label and the body.
 
 use std::fmt;
@@ -26,6 +27,7 @@ const MAX_KEY_BYTES: u64 = 4_096;
 /// Distinguishes the MACs of tokens from others that are made with the same key.
 const LABEL: &[u8] = b"bramah token\0";
 const VERSION: u8 = 1;
+const GENERATION_VERSION: u8 = 2;
 const HEAD_BYTES: usize = 1 + 8;
 const MAC_BYTES: usize = 32;
 
@@ -157,19 +159,43 @@ impl TokenKey {
     /// # Errors
     /// If the name is not a valid principal name.
     pub fn create(&self, principal: &str, expires: Option<u64>) -> Result<String, TokenError> {
-        let principal = named(principal)?;
-        Ok(self.token_of(&principal, expires.unwrap_or(0)))
+        self.create_of_generation(principal, expires, 0)
+    }
+
+    /// Creates a token for a principal whose earlier tokens were revoked by its name. The revocation tells the
+    /// generation. Replicas of releases before 0.1.2 accept only the generation 0.
+    ///
+    /// # Errors
+    /// If the name is not a valid principal name.
+    pub fn create_of_generation(
+        &self,
+        principal: &str,
+        expires: Option<u64>,
+        generation: u64,
+    ) -> Result<String, TokenError> {
+        Ok(self.token_of(&named(principal)?, expires.unwrap_or(0), generation))
+    }
+
+    /// Tells keys apart without revealing them. No token has an empty body.
+    pub(crate) fn fingerprint(&self) -> String {
+        super::fingerprint(&self.mac(&[]).finalize().into_bytes())
     }
 
     /// Creates a superuser token, which bypasses all ACLs and is valid until `expires`, in seconds since 1970. An
     /// operator needs it if an ACL has locked everybody out. Replicas of the first release reject it.
     pub fn create_superuser(&self, expires: u64) -> String {
         // 0 would mean for ever.
-        self.token_of(&Principal::superuser(), expires.max(1))
+        self.token_of(&Principal::superuser(), expires.max(1), 0)
     }
 
-    fn token_of(&self, principal: &Principal, expires: u64) -> String {
-        self.signed(&[&[VERSION], &expires.to_be_bytes()[..], principal.name().as_bytes()].concat())
+    fn token_of(&self, principal: &Principal, expires: u64, generation: u64) -> String {
+        let name = principal.name().as_bytes();
+        self.signed(&match generation {
+            0 => [&[VERSION], &expires.to_be_bytes()[..], name].concat(),
+            _ => {
+                [&[GENERATION_VERSION], &expires.to_be_bytes()[..], &generation.to_be_bytes(), name].concat()
+            }
+        })
     }
 
     pub(crate) fn signed(&self, body: &[u8]) -> String {
@@ -186,14 +212,10 @@ impl TokenKey {
         let (body, mac) = bytes.split_at(bytes.len() - MAC_BYTES);
         // The comparison takes constant time, and nothing in the body is used before it.
         self.mac(body).verify_slice(mac).map_err(|_| TokenError::WrongKey)?;
-        let (head, name) = body.split_at(HEAD_BYTES);
-        if head[0] != VERSION {
-            return Err(TokenError::Malformed("it has another version"));
-        }
+        let Claims { expires, name, .. } = Claims::of(&bytes)?;
         let name = std::str::from_utf8(name).map_err(|_| TokenError::Malformed("its name is not text"))?;
         let superuser = Principal::superuser();
         let principal = if name == superuser.name() { superuser } else { named(name)? };
-        let expires = expiry(head);
         match expires != 0 && expires <= now {
             true => Err(TokenError::Expired { principal, ago_s: now - expires }),
             false => Ok(principal),
@@ -206,7 +228,7 @@ impl TokenKey {
     }
 }
 
-fn decode(token: &str) -> Result<Vec<u8>, TokenError> {
+pub(super) fn decode(token: &str) -> Result<Vec<u8>, TokenError> {
     if token.len() > MAX_TOKEN_BYTES {
         return Err(TokenError::Malformed("it has more than 1,024 bytes"));
     }
@@ -217,18 +239,30 @@ fn decode(token: &str) -> Result<Vec<u8>, TokenError> {
     }
 }
 
-/// All bytes of a token, and what it says of itself: when it expires, and the name of its principal. Nobody has
-/// verified this.
-pub fn contents(token: &str) -> Result<(Vec<u8>, u64, String), TokenError> {
-    let bytes = decode(token)?;
-    let (head, name) = bytes[..bytes.len() - MAC_BYTES].split_at(HEAD_BYTES);
-    let (expires, name) = (expiry(head), String::from_utf8_lossy(name).into_owned());
-    Ok((bytes, expires, name))
+/// What a token says of itself. Nobody has verified this.
+pub(super) struct Claims<'a> {
+    /// 0: never.
+    pub(super) expires: u64,
+    pub(super) generation: u64,
+    pub(super) name: &'a [u8],
 }
 
-/// The time in the head of a token; 0: never.
-fn expiry(head: &[u8]) -> u64 {
-    head[1..].iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
+impl Claims<'_> {
+    /// Takes the result of [`decode`].
+    pub(super) fn of(token: &[u8]) -> Result<Claims<'_>, TokenError> {
+        let (expires, rest) = split_number(&token[1..token.len() - MAC_BYTES])?;
+        let (generation, name) = match token[0] {
+            VERSION => (0, rest),
+            GENERATION_VERSION => split_number(rest)?,
+            _ => return Err(TokenError::Malformed("it has another version")),
+        };
+        Ok(Claims { expires, generation, name })
+    }
+}
+
+fn split_number(bytes: &[u8]) -> Result<(u64, &[u8]), TokenError> {
+    let (number, rest) = bytes.split_first_chunk().ok_or(TokenError::Malformed("it is too short"))?;
+    Ok((u64::from_be_bytes(*number), rest))
 }
 
 fn named(name: &str) -> Result<Principal, TokenError> {

@@ -1,8 +1,8 @@
 //! Revoked tokens. A file of the cell lists them, so a revocation reaches every replica and survives everything that
 //! the data survives.
 //!
-//! Each line is the id of a token and, if it expires, the time of that in seconds since 1970. Comments, line ends and
-//! encodings are as in the files of ACLs.
+//! Each line is the id of a token and, if it expires, the time of that in seconds since 1970. A line `generation N NAME`
+//! revokes all tokens of a principal below that generation. Comments, line ends and encodings are as in the files of ACLs.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use std::str::FromStr;
 use bramah_machine::{MAX_CONTENTS_BYTES, text_lines};
 use sha2::{Digest, Sha256};
 
-use super::principals::{TokenError, contents};
+use super::principals::{Claims, TokenError, decode};
 
 /// The file that lists revoked tokens. Anyone who may write files in `/acl` controls permissions, and may also revoke
 /// tokens.
@@ -49,6 +49,8 @@ pub struct TokenInfo {
     pub principal: String,
     /// When the token expires, in seconds since 1970, or `None` if it never does.
     pub expires: Option<u64>,
+    /// Above 0 for a token that replaces those which were revoked by the name of its principal.
+    pub generation: u64,
 }
 
 impl TokenInfo {
@@ -57,11 +59,17 @@ impl TokenInfo {
     /// # Errors
     /// If the token is damaged.
     pub fn of(token: &str) -> Result<Self, TokenError> {
-        let (bytes, expires, name) = contents(token.trim())?;
+        let bytes = decode(token.trim())?;
+        let Claims { expires, generation, name } = Claims::of(&bytes)?;
         let hash = Sha256::digest(&bytes);
         let mut id = [0; 16];
         id.copy_from_slice(&hash[..16]);
-        Ok(Self { id: TokenId(id), principal: name, expires: Some(expires).filter(|expires| *expires != 0) })
+        Ok(Self {
+            id: TokenId(id),
+            principal: String::from_utf8_lossy(name).into_owned(),
+            generation,
+            expires: Some(expires).filter(|expires| *expires != 0),
+        })
     }
 }
 

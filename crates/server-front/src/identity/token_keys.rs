@@ -63,6 +63,10 @@ impl TokenKeys {
         self.own.as_ref() == Some(key) || self.further.lock().contains(key)
     }
 
+    pub(crate) fn of_file(&self) -> Option<&TokenKey> {
+        self.own.as_ref()
+    }
+
     /// The keys in the folder. They are the same pointer until they change.
     pub(crate) fn of_folder(&self) -> Arc<[TokenKey]> {
         Arc::clone(&self.further.lock())

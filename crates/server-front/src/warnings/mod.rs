@@ -1,6 +1,7 @@
 //! What an operator should know although the replica works. The status, the log, the metrics and `bramah check` all
 //! get it from here.
 
+pub mod access;
 pub mod mirror_status;
 pub mod move_status;
 pub mod room;
@@ -19,6 +20,7 @@ use bramah_wire::v1::Warning;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::access::AccessSurvey;
 use self::room::Room;
 use crate::audit::AuditLog;
 use crate::backups::{self, BackupReports};
@@ -40,7 +42,7 @@ const MEMBERS: &str = "members";
 const AUDIT_LOG: &str = "audit_log";
 
 /// What warnings can be about. These names are in the status and the metrics.
-pub(crate) const TOPICS: [&str; 18] = [
+pub(crate) const TOPICS: [&str; 19] = [
     PLAIN_TEXT,
     ANONYMOUS,
     CERTIFICATE,
@@ -59,6 +61,7 @@ pub(crate) const TOPICS: [&str; 18] = [
     move_status::TOPIC,
     MEMBERS,
     REPLACEMENT,
+    access::TOPIC,
 ];
 
 /// How often the log repeats the warnings about connections. Backups and the audit log have messages of their own.
@@ -66,7 +69,7 @@ const LOG_EVERY: Duration = Duration::from_secs(12 * 3_600);
 /// How long the status reports a repair or a replacement.
 const EVENT_SHOWN_MS: u64 = 24 * 3_600_000;
 /// How often the certificates are read, however often somebody asks.
-const READ_EVERY: Duration = Duration::from_secs(10);
+pub(crate) const READ_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default)]
 pub struct Warnings {
@@ -75,8 +78,8 @@ pub struct Warnings {
     backups: BackupReports,
     audit: Option<AuditLog>,
     read: Arc<Mutex<Option<FilesRead>>>,
-    /// Whether the replica verifies client certificates, and also serves callers without one.
-    pub admits_strangers: bool,
+    /// `None` in a simulation, which has no threads.
+    pub access: Option<Arc<AccessSurvey>>,
     pub room: Room,
     /// Why this replica cannot use the etcd of a live move.
     pub etcd_trouble: Arc<Mutex<Option<String>>>,
@@ -114,9 +117,8 @@ impl Warnings {
             all.extend(about(move_status::TOPIC, problem));
         }
         all.extend(about(move_status::TOPIC, self.etcd_trouble.lock().clone()));
-        if self.admits_strangers && cell.read(|state| state.keyspace_is_open()) {
-            let text = "callers without a certificate may read and change everything: set `require_identity`, or set up ACLs";
-            all.extend(about(ANONYMOUS, [text.to_owned()]));
+        if let Some(access) = &self.access {
+            all.extend(access.warnings(cell).await);
         }
         let namesake = cell.namesake().map(|address| {
             format!(

@@ -100,6 +100,11 @@ async function isSpread(path) {
     top === path ? state === "active" && cells.includes(",") : top.startsWith(below));
 }
 
+export async function admitsAnonymous() {
+  const signal = AbortSignal.timeout(READ_DEADLINE_MS);
+  return (await fetch(`${source}/v1/identity`, { credentials: "omit", cache: "no-store", signal })).ok;
+}
+
 /** @param {string} path */
 export const fileUrl = (path) => source + target("files", path, {});
 

@@ -25,7 +25,7 @@ const EXPOSURES = [
   {
     about: "anonymous",
     title: "is open to anonymous callers",
-    text: "callers without a certificate may read and change everything. Set `require_identity`, or set up ACLs",
+    text: "they may change data. `bramah acl audit` shows which, and `bramah acl init --close` closes it",
   },
   {
     about: "plain_text",

@@ -51,6 +51,7 @@ export function findingList(found) {
 
 /** @param {Polled<Status>} cell @param {Timeline} timeline */
 export function verdict({ data: status, problem, stale }, timeline) {
+  if (problem?.status === 401) return headline("Sign in to see this cell.", prose(problem.message), "unknown");
   if (problem) {
     const advice = "Run `bramah status` on one of its machines. This page keeps trying";
     return headline(SILENCE.title, prose(`${SILENCE.cause}. ${advice}`), "bad");

@@ -2,7 +2,7 @@
 
 /** @import { Action } from "./dialog.js" */
 import { html } from "../vendor/preact.js";
-import { Problem, read, write } from "../lib/api.js";
+import { Problem, admitsAnonymous, read, write } from "../lib/api.js";
 import { usePoll } from "../lib/poll.js";
 import { Form, openDialog } from "./dialog.js";
 
@@ -28,12 +28,14 @@ function signOut() {
 /** @param {{ away: boolean }} props Whether the replica that served the page is down. */
 export function Account({ away }) {
   const { data: identity, problem } = usePoll("identity", () => read("identity"), 3000);
-  const expired = problem?.status === 401;
+  const isRefused = problem?.status === 401;
+  // Scripts cannot see the cookie. It is the cause of a refusal if the replica answers without it.
+  const { data: expired } = usePoll(`refused ${isRefused}`, async () => isRefused && admitsAnonymous(), 3000);
   const hasToken = identity?.by === "token";
   return html`<div class="account">
     ${expired && html`<span class="state-text warn">Token no longer valid</span>`}
     ${identity?.principal && html`<span title="Signed in by ${identity.by}">${identity.principal}</span>`}
-    ${(expired || (identity?.accepts_tokens && !hasToken)) && html`
+    ${(isRefused || (identity?.accepts_tokens && !hasToken)) && html`
       <button disabled=${away} onClick=${signIn}>${identity?.principal ? "Use a token" : "Sign in"}</button>`}
     ${(expired || hasToken) && html`<button disabled=${away} onClick=${signOut}>Sign out</button>`}
   </div>`;

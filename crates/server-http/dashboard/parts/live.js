@@ -6,7 +6,7 @@ import { clock } from "../lib/format.js";
 import { prose } from "./text.js";
 
 /** @type {Record<number, string>} */
-const TITLES = { 401: "Sign in again to see this.", 403: "You may not read this.", 404: "There is nothing here." };
+const TITLES = { 401: "Sign in to see this.", 403: "You may not read this.", 404: "There is nothing here." };
 
 /**
  * @template T

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use bramah_cell::StartError;
 use bramah_server_front::dialer::Dialer;
 use bramah_server_front::encryption::{PortTls, is_loopback};
+use bramah_server_front::identity::token_keys::TokenKeys;
+use bramah_server_front::shared_settings::SharedSettings;
 use bramah_wire::tls::{AcceptSettings, ConnectSettings, TlsTransport, member_name};
 use bramah_wire::transport::{Tcp, Transport};
 
@@ -90,6 +92,16 @@ impl ServerOptions {
     pub(crate) fn dialer(&self) -> Dialer {
         let own_authorities = self.clients_tls.as_ref().and_then(|tls| tls.authorities.clone());
         Dialer::new(self.mirror_credentials.clone(), own_authorities, self.require_tls)
+    }
+
+    /// What the status says of the settings. This reads files.
+    pub(crate) fn with_fingerprints(&self, keys: Arc<TokenKeys>) -> SharedSettings {
+        let of_peers = self.peers_tls.as_ref().and_then(|tls| tls.authorities.clone());
+        let of_clients = self.clients_tls.as_ref().and_then(|tls| tls.authorities.clone());
+        let of_clients = of_clients.filter(|file| Some(file) != of_peers.as_ref());
+        let named = [("tls.ca", of_peers), ("clients.tls_ca", of_clients)];
+        let authorities = named.into_iter().filter_map(|(key, file)| Some((key, file?))).collect();
+        SharedSettings::new(self.shared_settings.clone(), keys, authorities)
     }
 
     /// The files of all ports that speak TLS.

@@ -1,5 +1,6 @@
 //! The options that concern the whole replica.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -69,6 +70,14 @@ pub struct ServerOptions {
     pub leader_priority: Option<u8>,
     /// How long a voter must be dead until a spare replaces it. Zero means never, and `None` ten minutes.
     pub replace_after: Option<std::time::Duration>,
+    /// A new cell begins closed, with this principal as its only administrator. The replica serves nobody until then.
+    /// This has no effect on a cell that has data or ACLs.
+    pub bootstrap_admin: Option<String>,
+    /// Serve DNS despite `require_identity`. It names only the services that everybody may read.
+    pub anonymous_dns: bool,
+    /// Names and values that should be equal on all replicas. The status reports differences. The replica itself adds
+    /// the fingerprints of its token keys and authorities.
+    pub shared_settings: BTreeMap<String, String>,
 }
 
 impl Default for ServerOptions {
@@ -102,6 +111,9 @@ impl ServerOptions {
             client_threads: None,
             leader_priority: None,
             replace_after: None,
+            bootstrap_admin: None,
+            anonymous_dns: false,
+            shared_settings: BTreeMap::new(),
         }
     }
 }

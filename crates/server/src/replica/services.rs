@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use bramah_cell::{Cell, StartError, WallClock};
 use bramah_dns::internal::ConsulZone;
+use bramah_machine::Principal;
 use bramah_server_consul::{ConsulFront, ConsulOptions};
 use bramah_server_etcd::{EtcdFront, EtcdOptions};
 use bramah_server_front::admission::Admission;
 use bramah_server_front::backups::BackupReports;
 use bramah_server_front::calls::Front;
+use bramah_server_front::closing::close_new_cell;
 use bramah_server_front::connection::Entrance;
 use bramah_server_front::dialer::Dialer;
 use bramah_server_front::identity::authenticator::{Authenticator, Policy};
@@ -20,6 +22,7 @@ use bramah_server_front::process::memory_limit::gauge;
 use bramah_server_front::protocol::Protocol;
 use bramah_server_front::status::StatusSources;
 use bramah_server_front::warnings::Warnings;
+use bramah_server_front::warnings::access::AccessSurvey;
 use bramah_server_grpc::Grpc;
 use bramah_server_http::{Context, HttpOptions, Router};
 use bramah_server_mirrors::MirrorFront;
@@ -35,6 +38,8 @@ use crate::options::ServerOptions;
 /// The services of a replica before they start.
 pub(super) struct Services {
     identity: Policy,
+    /// Of a new cell that is to be closed.
+    administrator: Option<Principal>,
     admission: Admission,
     trusted_proxies: Vec<IpAddr>,
     pub(super) sources: StatusSources,
@@ -60,24 +65,31 @@ impl Services {
         let mut warnings =
             Warnings::new(plain_text, options.tls_files(), backups.clone(), observer.audit_log());
         warnings.room.memory_limit = options.memory_limit;
-        warnings.admits_strangers = options.identifies_by_certificate() && !options.require_identity;
-        if options.require_identity && config.dns.is_some() {
-            let why = "DNS cannot authenticate callers, so `dns.listen` cannot be used with `require_identity`: let \
-             `bramah proxy` serve DNS";
+        warnings.access = Some(AccessSurvey::new(!options.require_identity));
+        if options.require_identity && config.dns.is_some() && !options.anonymous_dns {
+            let why = "DNS cannot authenticate callers, so `dns.listen` cannot be used with `require_identity`: set \
+             `dns.allow_anonymous` to publish the services that everybody may read, or let `bramah proxy` serve DNS";
             return Err(StartError::Config(why.to_owned()));
         }
+        let keys = Arc::new(token_keys.map_err(|error| StartError::Config(error.to_string()))?);
+        let settings = Arc::new(options.with_fingerprints(Arc::clone(&keys)));
+        let administrator = options.bootstrap_admin.as_deref().map(Principal::named).transpose();
+        let administrator =
+            administrator.map_err(|why| StartError::Config(format!("`bootstrap_admin`: {why}")))?;
         Ok(Services {
             identity: Policy {
-                keys: Arc::new(token_keys.map_err(|error| StartError::Config(error.to_string()))?),
+                keys,
                 by_certificate: options.identifies_by_certificate(),
                 requires_identity: options.require_identity,
+                awaits_closing: administrator.is_some().into(),
             },
+            administrator,
             admission: Admission::new(
                 &options.principal_rates,
                 options.memory_limit.map(|it| gauge(it)().limit),
             ),
             trusted_proxies: options.trusted_proxies.iter().map(|address| address.to_canonical()).collect(),
-            sources: StatusSources { warnings, clock, process: 0, backups, etcd_port: 0 },
+            sources: StatusSources { warnings, clock, process: 0, backups, etcd_port: 0, settings },
             observer,
             http: HttpOptions {
                 max_connections: config.max_connections,
@@ -123,6 +135,7 @@ impl Services {
     ) {
         let Services {
             identity,
+            administrator,
             admission,
             trusted_proxies,
             mut sources,
@@ -138,6 +151,7 @@ impl Services {
         let spawn = |name, task: BoxFuture<'static, ()>| drop(tokio::spawn(cell.supervise(name, task)));
         spawn("events", cell.dispatch_events().boxed());
         spawn("token keys", Arc::clone(&identity.keys).follow().boxed());
+        spawn("shared settings", Arc::clone(&sources.settings).follow().boxed());
         spawn("warnings", sources.warnings.clone().log().boxed());
         let room = sources.warnings.room.clone().watch(cell.clone(), Arc::clone(&admission.memory));
         spawn("memory and quota", room.boxed());
@@ -147,6 +161,9 @@ impl Services {
             Authenticator::new(identity, move |look| reading.read(look), sources.clock.clone());
         let front =
             Arc::new(Front::new(cell.clone(), authenticator, admission, observer, sources, stop.subscribe()));
+        if let Some(administrator) = administrator {
+            spawn("the first ACLs", close_new_cell(Arc::clone(&front), administrator).boxed());
+        }
         let following = Arc::clone(&front);
         spawn("revocations", async move { following.authenticator.follow_revocations().await }.boxed());
         let overview = Arc::new(Overview::new(Arc::clone(&front)));

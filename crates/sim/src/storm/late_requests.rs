@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bramah_etcd::{Client, Code, Status, methods, pb};
+use bramah_machine::internal::ACCESS_VERSION;
 use bramah_server::EtcdOptions;
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -118,20 +119,34 @@ async fn late_registration(application: Application) -> Verdict {
     })
 }
 
-async fn revoked_token(application: Application) -> Verdict {
-    let owner = Http::with_token(&application, &application.key.token(OWNER));
-    let token = application.key.token("dismissed");
-    // The list of revoked tokens would close the keyspace to the applications.
-    owner.must(LEADER, "PUT /v1/files/acl/etcd", OWNER).await?;
-    owner.must(LEADER, "POST /v1/tokens/revoke", &json!({ "token": token }).to_string()).await?;
-    let dismissed = Http::with_token(&application, &token);
+async fn is_refused_by_follower(application: &Application, token: &str) -> Verdict {
+    let dismissed = Http::with_token(application, token);
     let (read, written) = tokio::join!(
         dismissed.ask(FOLLOWER, "GET /v1/nodes/", ""),
         dismissed.ask(FOLLOWER, "PUT /v1/files/dismissed", "")
     );
     expect([&read, &written].iter().all(|answer| !matches!(answer, Some((200, _)))), || {
         format!("a revoked token got {read:?} and {written:?}")
-    })?;
+    })
+}
+
+async fn revoked_token(application: Application) -> Verdict {
+    let owner = Http::with_token(&application, &application.key.token(OWNER));
+    let token = application.key.token("dismissed");
+    // The list of revoked tokens would close the keyspace to the applications.
+    owner.must(LEADER, "PUT /v1/files/acl/etcd", OWNER).await?;
+    owner.must(LEADER, "POST /v1/tokens/revoke", &json!({ "token": token }).to_string()).await?;
+    is_refused_by_follower(&application, &token).await?;
+    let status = owner.must(LEADER, "GET /v1/status", "").await?;
+    let mut versions = status["replicas"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|it| it["figures"]["cell_version"].as_u64());
+    if versions.any(|version| version >= u64::from(ACCESS_VERSION)) {
+        owner.must(LEADER, "PUT /v1/files/acl/revoked-tokens", "generation 1 lost").await?;
+        is_refused_by_follower(&application, &application.key.token("lost")).await?;
+    }
 
     let now_s = wall_clock_s(&application, LEADER).await?;
     let guest = Http::with_token(&application, &application.key.token_until("guest", now_s + 5));

@@ -7,6 +7,7 @@ mod problem;
 mod replicas;
 mod links;
 mod leader;
+mod settings;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +25,7 @@ pub const SLOW_SYNC_US: u64 = 50_000;
 /// The topic of warnings about ports that accept plain text from other machines.
 pub const PLAIN_TEXT: &str = "plain_text";
 
-/// The topic of the warning that callers without a certificate are served, although certificates are verified.
+/// The topic of the warning that anonymous callers may write.
 pub const ANONYMOUS: &str = "anonymous";
 
 /// The topic of the notice that a replica has repaired its data folder.
@@ -84,6 +85,11 @@ impl Diagnosis {
         problems.extend(replicas.iter().filter_map(|replica| links.silence(replica)));
         problems.extend(links.problems());
         problems.extend(replicas.iter().flat_map(own_problems));
+        let statuses = || replicas.iter().filter_map(Replica::status);
+        // Notices are about the state, so all replicas have the same ones.
+        let notices = replicas::newest(statuses()).into_iter().flat_map(|status| &status.notices);
+        problems.extend(notices.map(|notice| Problem::new(Severity::Notice, notice.text.clone(), "")));
+        problems.extend(settings::differences(statuses()));
         problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
         let known_leaders = replicas.iter().filter_map(|replica| replica.status()?.leader.as_ref());
         let term = known_leaders.map(|leader| leader.term).max().unwrap_or(0);

@@ -1647,6 +1647,24 @@ pub struct StatusReply {
     /// Absent unless the cell has served Consul's API.
     #[prost(message, optional, tag = "44")]
     pub consul: ::core::option::Option<ConsulStatus>,
+    /// Warnings that leave the cell healthy. Older clients would take a new topic in `warnings` for a problem.
+    #[prost(message, repeated, tag = "45")]
+    pub notices: ::prost::alloc::vec::Vec<Warning>,
+    /// Its values of the settings that all replicas must share. Older versions send none.
+    #[prost(message, repeated, tag = "46")]
+    pub settings: ::prost::alloc::vec::Vec<SharedSetting>,
+    /// Whether any node has ACL names. Absent in older versions.
+    #[prost(bool, optional, tag = "47")]
+    pub uses_acls: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SharedSetting {
+    /// As in the settings file.
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    /// A text that is equal for equal values. Keys and authorities appear as fingerprints.
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
 }
 /// The keys and sessions of Consul's API, as one replica has them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

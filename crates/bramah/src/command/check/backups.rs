@@ -17,7 +17,10 @@ const CHECK: &str = "backups";
 pub(super) async fn finding(settings: &Settings) -> Option<Finding> {
     let backups = settings.backups.clone()?;
     let place = backups.to.clone();
-    if let Err(failed) = reach(backups).await {
+    let to_create = settings.backup_folder_to_create().map(Path::to_owned);
+    let is_missing =
+        blocking::run(move || to_create.is_some_and(|folder| !folder.exists())).await == Some(true);
+    if !is_missing && let Err(failed) = reach(backups).await {
         return Some(failed);
     }
     Some(match place {
@@ -32,6 +35,7 @@ pub(super) async fn finding(settings: &Settings) -> Option<Finding> {
                     format!("{name} is on the same file system as the data"),
                     "choose a folder on another disk, or copy the backups to another machine",
                 ),
+                _ if is_missing => Finding::pass(CHECK, format!("the replica will create {name}")),
                 _ => Finding::pass(CHECK, format!("{name} is writable")),
             }
         }

@@ -1,8 +1,9 @@
 //! Compares the settings and the program with those of the cell: versions, election times, addresses.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bramah_client::diagnosis::is_urgent;
+use bramah_client::diagnosis::{ANONYMOUS, is_urgent};
 use bramah_client::{ElectionTimes, ReplicaStatus, Warning};
 
 use super::finding::{Finding, time};
@@ -63,7 +64,8 @@ pub(super) fn versions(settings: &Settings, newest: u32, statuses: &[&ReplicaSta
     }
 }
 
-/// Settings that contradict those of other members, or what the cell has stored.
+/// Settings that contradict those of other members, or what the cell has stored. An older replica reports only its
+/// election times, and whether it makes backups.
 pub(super) fn settings(settings: &Settings, statuses: &[&ReplicaStatus]) -> Vec<Finding> {
     let check = "settings of others";
     let mut findings = Vec::new();
@@ -77,6 +79,8 @@ pub(super) fn settings(settings: &Settings, statuses: &[&ReplicaStatus]) -> Vec<
                 ),
                 "correct `cell` or `members`",
             ));
+        } else if !status.settings.is_empty() {
+            findings.extend(differences(settings, status));
         } else if let Some(times) = status.election_times.filter(|times| !same(settings, times)) {
             let [heartbeat, min, max] = [times.heartbeat_us, times.election_min_us, times.election_max_us]
                 .map(|microseconds| format!("{:?}", Duration::from_micros(microseconds)));
@@ -91,7 +95,12 @@ pub(super) fn settings(settings: &Settings, statuses: &[&ReplicaStatus]) -> Vec<
         }
     }
     let same_cell = statuses.iter().filter(|status| status.cell == settings.cell);
-    findings.extend(same_cell.clone().filter_map(|status| backups_differ(settings, status)));
+    findings.extend(
+        same_cell
+            .clone()
+            .filter(|status| status.settings.is_empty())
+            .filter_map(|status| backups_differ(settings, status)),
+    );
     if let Some(newest) = same_cell.clone().max_by_key(|status| status.applied_index) {
         let other = same_cell.clone().find(|status| status.cell_id != newest.cell_id);
         findings.extend(other.map(|other| {
@@ -112,6 +121,15 @@ pub(super) fn settings(settings: &Settings, statuses: &[&ReplicaStatus]) -> Vec<
     findings
 }
 
+/// The running process of this replica counts too, because its settings may have changed since its start.
+fn differences(settings: &Settings, status: &ReplicaStatus) -> impl Iterator<Item = Finding> {
+    settings.options.shared_settings.iter().filter_map(|(key, ours)| {
+        let theirs = status.settings.get(key).filter(|theirs| *theirs != ours)?;
+        let found = format!("`{key}` is {ours} here, but {theirs} at the running replica {}", status.replica);
+        Some(Finding::warn("settings of others", found, "use the same value on all replicas"))
+    })
+}
+
 /// What the replicas warn of, in their words. What this machine can find out by itself is left out.
 pub(super) fn warnings(settings: &Settings, statuses: &[&ReplicaStatus]) -> Vec<Finding> {
     let of_replica = |status: &&ReplicaStatus| {
@@ -123,7 +141,17 @@ pub(super) fn warnings(settings: &Settings, statuses: &[&ReplicaStatus]) -> Vec<
         };
         warnings.map(finding).collect::<Vec<_>>()
     };
-    statuses.iter().flat_map(of_replica).collect()
+    // These are about the cell, so each appears once.
+    let open =
+        statuses.iter().flat_map(|status| &status.warnings).filter(|warning| warning.about == ANONYMOUS);
+    let of_access = BTreeSet::from_iter(
+        open.chain(statuses.iter().flat_map(|status| &status.notices)).map(|it| &it.text),
+    );
+    statuses
+        .iter()
+        .flat_map(of_replica)
+        .chain(of_access.into_iter().map(|text| Finding::warn("access", text, "")))
+        .collect()
 }
 
 fn same(settings: &Settings, times: &ElectionTimes) -> bool {

@@ -12,11 +12,13 @@ mod members;
 mod ports;
 mod cell;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bramah_client::tls::member_name;
 use bramah_client::{ClientBuilder, ReplicaStatus};
+use bramah_server::internal::shared_settings;
 use bramah_server::probe::PeerProbe;
 use bramah_server::{TokenKey, Tuning};
 
@@ -32,12 +34,14 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
 /// Checks everything at the same time, and prints what was found. Fails if a check does.
 pub async fn run(shared: &Shared, args: ServerArgs) -> Result<(), Failure> {
-    let (settings, certificates) = read(args).map_err(|error| Failure::usage(error.to_string()))?;
+    let (mut settings, certificates) = read(args).map_err(|error| Failure::usage(error.to_string()))?;
     let copy = settings.clone();
     let findings = match blocking::run(move || read_keys(&copy, certificates)).await {
-        Some(Keys { peers, of_settings, of_certificates }) => {
+        Some(Keys { peers, token, shared_settings, of_settings, of_certificates }) => {
+            settings.options.shared_settings = shared_settings;
+            let clients = identified(clients(&shared.tls, &settings), shared, &settings, token);
             let limit = shared.timeout.min(ANSWER_LIMIT);
-            let asking = Asking { clients: clients(&shared.tls, &settings), peers, limit };
+            let asking = Asking { clients, peers, limit };
             [of_settings, findings(&settings, &asking).await, of_certificates].concat()
         }
         None => vec![hangs("settings", "a key or certificate file")],
@@ -72,6 +76,48 @@ fn clients(flags: &ClientTls, settings: &Settings) -> ClientBuilder {
     }
 }
 
+/// Adds the proof that a replica with `require_identity` asks for. Without flags, it comes from this replica's own keys.
+fn identified(
+    builder: ClientBuilder,
+    shared: &Shared,
+    settings: &Settings,
+    token: Option<String>,
+) -> ClientBuilder {
+    let is_given = |file: &&PathBuf| !file.as_os_str().is_empty();
+    if let Some(file) = shared.token_file.as_ref().filter(is_given) {
+        return builder.token_file(file);
+    }
+    if shared.tls.cert_file.as_ref().filter(is_given).is_some() {
+        return builder;
+    }
+    let options = &settings.options;
+    match (&options.peers_tls, &options.clients_tls, token) {
+        (Some(peers), Some(clients), _)
+            if peers.authorities == clients.authorities && !options.accept_plain_text =>
+        {
+            builder.tls_cert(&peers.certificate.certificates, &peers.certificate.key)
+        }
+        (.., Some(token)) => builder.token(token),
+        (.., None) => builder,
+    }
+}
+
+/// A token that lasts long enough for clocks that differ, and whose principal has been given nothing. Blocks.
+fn own_token(settings: &Settings) -> Option<String> {
+    let in_folder = || {
+        settings
+            .options
+            .token_keys
+            .as_ref()?
+            .read_dir()
+            .ok()?
+            .find_map(|entry| TokenKey::read(&entry.ok()?.path()).ok())
+    };
+    let key =
+        settings.token_key_file.as_deref().and_then(|file| TokenKey::read(file).ok()).or_else(in_folder)?;
+    key.create("bramah check", Some(super::token::expires(Duration::from_secs(3_600)).ok()?)).ok()
+}
+
 /// The settings as `bramah server` reads them, and the files for TLS that they name.
 fn read(args: ServerArgs) -> Result<(Settings, Vec<PathBuf>), SettingError> {
     let environment = source::environment(std::env::vars_os())?;
@@ -83,6 +129,8 @@ fn read(args: ServerArgs) -> Result<(Settings, Vec<PathBuf>), SettingError> {
 /// What depends on the files with keys and certificates.
 struct Keys {
     peers: Option<PeerProbe>,
+    token: Option<String>,
+    shared_settings: BTreeMap<String, String>,
     of_settings: Vec<Finding>,
     of_certificates: Vec<Finding>,
 }
@@ -96,7 +144,13 @@ fn read_keys(settings: &Settings, mut files: Vec<PathBuf>) -> Keys {
         Ok(_) => of_certificates.extend(certificates::refusals(settings)),
         Err(error) => of_certificates.push(Finding::fail("tls", error.to_string(), "")),
     }
-    Keys { peers: peers.ok(), of_settings: of_settings(settings), of_certificates }
+    Keys {
+        peers: peers.ok(),
+        token: own_token(settings),
+        shared_settings: shared_settings(&settings.options, settings.token_key_file.as_deref()),
+        of_settings: of_settings(settings),
+        of_certificates,
+    }
 }
 
 fn hangs(check: &'static str, what: &str) -> Finding {

@@ -3,6 +3,7 @@
 mod connection;
 mod keys;
 mod copy;
+mod roles;
 mod source;
 mod paged;
 mod comparison;
@@ -13,6 +14,7 @@ mod moving;
 mod unfence;
 
 pub(super) use self::copy::copy_keys;
+pub(super) use self::roles::Roles;
 use bramah_etcd::moving::{Order, SwitchChecks};
 
 use crate::cli::{EtcdCommand, Shared};

@@ -8,13 +8,13 @@ use serde_json::json;
 use super::{Api, ConsulCell};
 use crate::support::{PATIENCE, look_until};
 
-const A: u8 = 1;
+pub(crate) const A: u8 = 1;
 const SRV: u8 = 33;
 /// An OPT record that allows 8,192 bytes, as HAProxy sends it.
 const OPT: &[u8] = b"\0\0\x29\x20\0\0\0\0\0\0\0";
 
 /// Returns the number of answers, and the last four bytes of the records, which are an address.
-fn resolve(server: &str, service: &str, kind: u8) -> (u8, [u8; 4]) {
+pub(crate) fn resolve(server: &str, service: &str, kind: u8) -> (u8, [u8; 4]) {
     let (socket, mut answer) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 8_192]);
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
     let name = [&[service.len() as u8], service.as_bytes(), b"\x07service\x06consul\0"].concat();
@@ -26,7 +26,7 @@ fn resolve(server: &str, service: &str, kind: u8) -> (u8, [u8; 4]) {
 }
 
 #[track_caller]
-fn until_resolved(server: &str, service: &str, kind: u8, expected: (u8, [u8; 4])) {
+pub(crate) fn until_resolved(server: &str, service: &str, kind: u8, expected: (u8, [u8; 4])) {
     assert_eq!(look_until(|| resolve(server, service, kind), |found| *found == expected), expected);
 }
 

@@ -4,7 +4,7 @@ mod access;
 mod agent;
 mod catalog;
 mod checks;
-mod dns;
+pub(crate) mod dns;
 mod faults;
 mod keys;
 mod other_features;
@@ -18,15 +18,15 @@ use serde_json::Value;
 
 use crate::support::{PATIENCE, ProcessCell, Replica, bramah, look_until, ports};
 
-struct ConsulCell {
-    cell: ProcessCell,
+pub(crate) struct ConsulCell {
+    pub(crate) cell: ProcessCell,
     /// Of each replica.
-    apis: Vec<Api>,
+    pub(crate) apis: Vec<Api>,
     flags: Vec<String>,
 }
 
 impl ConsulCell {
-    fn start(replicas: usize, flags: &[&str]) -> Self {
+    pub(crate) fn start(replicas: usize, flags: &[&str]) -> Self {
         let (apis, flags) =
             ((0..replicas).map(|_| Api::free()).collect(), flags.iter().map(|it| it.to_string()).collect());
         let mut this = Self { cell: ProcessCell::start_some(replicas, 0), apis, flags };
@@ -45,7 +45,7 @@ impl ConsulCell {
     }
 
     /// Starts the agent of the node `host`, which serves `api`.
-    fn agent(&self, api: &Api, flags: &[&str]) -> Replica {
+    pub(crate) fn agent(&self, api: &Api, flags: &[&str]) -> Replica {
         let addresses = self.cell.layout.addresses();
         let mut agent =
             bramah(&["agent", "--addresses", &addresses, "--node", "host", "--advertise", "127.0.0.9"]);
@@ -55,12 +55,12 @@ impl ConsulCell {
     }
 
     /// Bramah's own HTTP API.
-    fn native(&self, place: usize) -> Api {
+    pub(crate) fn native(&self, place: usize) -> Api {
         Api::at(&self.cell.layout.replicas[place].0)
     }
 
     #[track_caller]
-    fn wait_for_queries(&self, place: usize, count: usize) {
+    pub(crate) fn wait_for_queries(&self, place: usize, count: usize) {
         let line = format!("\nbramah_consul_blocking_queries {count}\n");
         assert!(
             look_until(
@@ -82,7 +82,7 @@ pub(crate) struct Api {
 pub(crate) struct Answer {
     /// 0 if there was no answer.
     pub(crate) status: u16,
-    head: String,
+    pub(crate) head: String,
     pub(crate) body: String,
 }
 
@@ -123,14 +123,14 @@ impl Api {
     }
 
     /// A blocking query for the next change. The path has a `?`.
-    fn watch(&self, path: &str) -> JoinHandle<Answer> {
+    pub(crate) fn watch(&self, path: &str) -> JoinHandle<Answer> {
         let (api, path) = (self.clone(), format!("{path}&index={}", self.get(path).index()));
         std::thread::spawn(move || api.get(&path))
     }
 
     /// Waits until a part of an answer, given as a JSON pointer, has a value.
     #[track_caller]
-    fn until(&self, path: &str, pointer: &str, expected: impl Into<Value>) {
+    pub(crate) fn until(&self, path: &str, pointer: &str, expected: impl Into<Value>) {
         let expected = Some(expected.into());
         let answer =
             look_until(|| self.get(path), |answer| answer.json().pointer(pointer) == expected.as_ref());
@@ -141,7 +141,7 @@ impl Api {
         self.until("agent/self", "/Config/Datacenter", "dc1");
     }
 
-    fn session(&self, terms: impl ToString) -> String {
+    pub(crate) fn session(&self, terms: impl ToString) -> String {
         self.put("session/create", terms).ok()["ID"].as_str().unwrap().to_owned()
     }
 }
@@ -154,7 +154,7 @@ impl Answer {
         Answer { status: head[9..12].parse().unwrap(), head: head.to_owned(), body: body.to_owned() }
     }
 
-    fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_default()
     }
 
@@ -165,13 +165,13 @@ impl Answer {
     }
 
     #[track_caller]
-    fn fails(&self, status: u16, part: &str) {
+    pub(crate) fn fails(&self, status: u16, part: &str) {
         assert!(self.status == status && self.body.contains(part), "{self:?}");
     }
 
     /// Scripts look for the header in this spelling.
     #[track_caller]
-    fn index(&self) -> u64 {
+    pub(crate) fn index(&self) -> u64 {
         let index = self.head.lines().find_map(|line| line.strip_prefix("X-Consul-Index: "));
         index.unwrap_or_else(|| panic!("no index: {self:?}")).parse().unwrap()
     }

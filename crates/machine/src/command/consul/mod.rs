@@ -5,15 +5,17 @@ use std::sync::Arc;
 use crate::command::{Command, Delete, SetContents, Txn, TxnOperation};
 use crate::consul::{
     Edit, Error, FileEdit, Limits, MAX_SESSIONS, Operation, ROOT, Reply, Session, Step, Subject, Table, Verb,
+    folder_of,
 };
 use crate::names::path::Path;
 use crate::names::principal::{Principal, Right};
 use crate::results::outcome::Refusal;
 use crate::results::stat::NodeKind;
 use crate::state::State;
-use crate::tree::event::Event;
+use crate::tree::event::{Change, Event};
 use crate::tree::node::Node;
 use crate::tree::quota::{Claim, Usage};
+use crate::version::ACCESS_VERSION;
 
 /// A call that goes through more keys than this takes long.
 const MANY_KEYS: usize = 2_000;
@@ -154,7 +156,36 @@ impl State {
         for event in events.iter().filter(|event| event.change.is_of_the_node()).filter(matters) {
             Arc::make_mut(table).note(event);
         }
+        let changes_rights = |event: &Event| {
+            event.changes_acls()
+                || (matches!(event.change, Change::Created { .. } | Change::Deleted)
+                    && folder_of(&event.path).is_some())
+        };
+        if self.version >= ACCESS_VERSION && events.iter().any(changes_rights) {
+            Arc::make_mut(table).raise_indexes(self.tree.revisions.newest);
+        }
         self.tree.quotas.consul_bytes = table.bytes();
+    }
+
+    /// Refuses to delete a directory whose keys would then have other ACLs.
+    pub(crate) fn check_guarded_keys(&self, path: &Path) -> Result<(), Refusal> {
+        let Some((table, folder)) = table(self).zip(folder_of(path)) else { return Ok(()) };
+        let Ok(directory) = self.tree.directory_node(path) else { return Ok(()) };
+        if self.version < ACCESS_VERSION || !self.uses_acls() {
+            return Ok(());
+        }
+        let guards_keys = match path.parent().and_then(|parent| self.node(&parent)) {
+            Some(parent) if !folder.is_empty() => {
+                parent.acl != directory.acl && table.keys.has_folder(folder)
+            }
+            _ => table.keys.count() > 0,
+        };
+        if !guards_keys {
+            return Ok(());
+        }
+        Err(Refusal::invalid(
+            "the directory holds the ACLs of keys in Consul's API, which it does not list; delete those keys first",
+        ))
     }
 
     /// Whether these operations go through many keys at this cell time.

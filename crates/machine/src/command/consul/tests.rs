@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::apply::respond_with_news;
+use crate::command::{RaiseVersion, SetAcl};
 use crate::consul::{Call, Entry, News, Terms, Uuid};
 use crate::encoding::batch::{BatchBuilder, LogEntry, append_to_run, decode_touching, encode_tagged};
 use crate::encoding::conditions::Conditions;
@@ -187,4 +188,30 @@ fn an_edit_is_guarded_and_known_to_caches_and_its_attachment_ends_with_the_file(
     assert!(consul.table().attachment(&file).is_some());
     consul.cell.run(delete(file.as_str())).unwrap();
     assert_eq!(consul.table().bytes(), 0);
+}
+
+#[test]
+fn only_version_8_raises_indexes_for_acls_and_keeps_a_directory_that_guards_keys() {
+    for to in [7, 8] {
+        let mut consul = Consul { cell: Cell::with(&["/consul", "/consul/a"]), ..Consul::new() };
+        consul.cell.run(Command::RaiseVersion(RaiseVersion { to })).unwrap();
+        assert!(
+            consul.does(Verb::Set, "a/key") && consul.does(Verb::Set, "0") && consul.does(Verb::Delete, "0")
+        );
+        let indexes = |table: &Table| [table.keys.floor, table.sessions.changed, table.stamps.newest()];
+        let before = indexes(consul.table());
+        let names = AclNames { read: "a".into(), ..AclNames::default() };
+        consul
+            .cell
+            .run(Command::SetAcl(SetAcl { path: path("/consul/a"), names, if_generation: None }))
+            .unwrap();
+        let after = indexes(consul.table());
+        assert!(before.iter().zip(&after).all(|(before, after)| (after > before) == (to == 8)));
+        // These push out the tombstone from before the change.
+        for key in ["1", "2", "3", "4"] {
+            assert!(consul.does(Verb::Set, key) && consul.does(Verb::Delete, key));
+        }
+        assert!(consul.table().keys.floor >= after[0]);
+        assert_eq!(consul.cell.run(delete("/consul/a")).is_err(), to == 8);
+    }
 }

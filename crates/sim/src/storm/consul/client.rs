@@ -78,7 +78,20 @@ impl Client {
         self.call_at(&replica, request, body).await
     }
 
-    /// The same at the replica that has this address for Bramah's own clients.
+    /// Writes an ACL that no node names. That raises the index of every list, and must disturb no query.
+    pub(super) async fn touch_acls(&mut self) -> Option<()> {
+        let replica = self.any_replica();
+        let stream = timeout(CONNECT_LIMIT, self.application.transport.connect(&replica)).await.ok()?.ok()?;
+        let token = format!("authorization: Bearer {}\r\n", self.application.key.token(OWNER));
+        let (status, ..) =
+            timeout(ANSWER_LIMIT, exchange(stream, "PUT /v1/files/acl/unused", &token, "")).await.ok()??;
+        self.demand("ACL changes", !matches!(status, 400..=404), || {
+            format!("a change of an ACL got {status}")
+        });
+        Some(())
+    }
+
+    /// Calls the replica that has this address for Bramah's own clients.
     pub(super) async fn call_at(&self, replica: &str, request: &str, body: &str) -> Option<Answer> {
         let Application { transport, key, watch, .. } = &self.application;
         let address = replica.replace(&format!(":{CLIENTS_PORT}"), &format!(":{CONSUL_PORT}"));

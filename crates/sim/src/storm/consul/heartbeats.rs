@@ -34,6 +34,7 @@ impl Client {
                 });
             }
             if self.random.random_ratio(1, 8) {
+                self.touch_acls().await;
                 // The next heartbeat races with the expiry.
                 sleep(TTL.mul_f64(self.random.random_range(0.7..1.1))).await;
             }

@@ -1,0 +1,132 @@
+//! The folders of `bramah init`, the first moments of a closed cell, and replicas that disagree. The walk of
+//! docs/operating.md runs a cell from such folders.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use crate::consul::Api;
+use crate::support::{
+    ProcessCell, Replica, assert_fails, bramah, json, look_until, run, stdout, until_success,
+};
+
+fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let below = |path: PathBuf| {
+        if path.is_dir() { files(&path) } else { [(path.clone(), std::fs::read(path).unwrap())].into() }
+    };
+    folder.read_dir().unwrap().flat_map(|entry| below(entry.unwrap().path())).collect()
+}
+
+#[test]
+fn secrets_are_private_and_a_mistake_changes_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let init = |flags: &str| {
+        bramah(&["--json", "init"]).args(flags.split(' ')).current_dir(&folder).output().unwrap()
+    };
+    json(&init("--cell west 127.0.0.1,[::1] Third.Example."));
+    json(&init("--out west --add-replica 127.0.0.4"));
+    json(&init("--out west --add-agent 127.0.0.1"));
+    let written = files(folder.path());
+    let holders = |name: &str| {
+        Vec::from_iter(
+            written
+                .keys()
+                .filter(|it| it.ends_with(name))
+                .map(|it| it.iter().nth_back(1).unwrap().to_str().unwrap()),
+        )
+    };
+    assert_eq!(holders("ca.key"), ["admin"]);
+    assert_eq!(holders("member.pem"), ["127.0.0.1", "127.0.0.4", "::1", "third.example"]);
+    assert_eq!(holders("cell.key"), ["127.0.0.1", "127.0.0.4", "::1", "admin", "third.example"]);
+    for file in written
+        .keys()
+        .filter(|it| [".key", ".token", "member.pem"].iter().any(|end| it.to_str().unwrap().ends_with(end)))
+    {
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600, "{file:?}");
+    }
+
+    for (flags, code, cause) in [
+        ("--cell west 127.0.0.5", 1, "nothing is overwritten"),
+        ("--out west --add-replica 127.0.0.5 127.0.0.4", 1, "nothing is overwritten"),
+        ("--out west --add-replica 127.0.0.5 --dns-port 53", 2, "cannot be used with"),
+        ("--out east --add-agent 127.0.0.5", 2, "cell.json"),
+        ("--cell east 127.0.0.1 127.0.0.1", 2, "twice"),
+        ("--cell east 127.0.0.1:7501", 2, "--client-port"),
+        ("--cell east ../a", 2, "host name"),
+        ("--cell east 127.0.0.256", 2, "host name"),
+        ("--cell east 127.0.0.1 a.example --dns-port 53", 2, "IP address"),
+        ("--cell east 127.0.0.1 --etcd-port 7501", 2, "two uses"),
+        ("--cell east 127.0.0.1 --backup-to backups", 2, "full path"),
+    ] {
+        assert_fails(&init(flags), code, &[cause]);
+        assert!(files(folder.path()) == written, "{flags}");
+    }
+}
+
+/// Starts a further replica with a token key of this name.
+fn start(cell: &mut ProcessCell, key: &str, flags: &str) {
+    let number = cell.replicas.len() + 1;
+    let key = cell.folder.path().join(key);
+    run(&["token", "key", key.to_str().unwrap()]);
+    let mut server = cell.layout.server(number, &cell.folder.path().join(number.to_string()));
+    cell.replicas.push(Replica::spawn(server.arg("--token-key-file").arg(key).args(flags.split(' '))));
+}
+
+#[test]
+fn a_closed_cell_waits_for_all_founders_and_is_never_open() {
+    let mut cell = ProcessCell::start_some(3, 0);
+    let flags = "--bootstrap-unanimous --bootstrap-admin admin";
+    start(&mut cell, "key", flags);
+    start(&mut cell, "key", flags);
+    // The second reminder comes after the time for which a majority would wait.
+    let reminders =
+        look_until(|| cell.replicas[0].log().matches("whether the cell is new").count(), |count| *count >= 2);
+    assert!(reminders >= 2 && cell.json(&["status"])["leader"].is_null());
+
+    let api = Api::at(&cell.layout.replicas[0].0);
+    std::thread::scope(|scope| {
+        for (method, target, body) in [
+            ("PUT", "/v1/files/a", ""),
+            ("GET", "/v1/directories/", ""),
+            ("POST", "/v3/kv/put", r#"{"key":"YQ=="}"#),
+        ] {
+            let api = &api;
+            scope.spawn(move || {
+                assert_eq!(
+                    look_until(|| api.send(method, target, body).status, |status| *status != 503),
+                    403,
+                    "{target}"
+                )
+            });
+        }
+        start(&mut cell, "key", flags);
+    });
+}
+
+#[test]
+fn replicas_that_disagree_are_reported_and_the_tools_work_with_require_identity() {
+    let mut cell = ProcessCell::start_some(3, 0);
+    start(&mut cell, "key", "--require-identity --replace-after 600s");
+    start(&mut cell, "key", "--require-identity");
+    start(&mut cell, "other", "--audit-file -");
+    let file = |name: &str| cell.folder.path().join(name).display().to_string();
+    std::fs::write(file("token"), run(&["token", "create", "a", "--key-file", &file("key")]).stdout).unwrap();
+    let status = stdout(&until_success(|| cell.run(&["--token-file", &file("token"), "status", "--check"])));
+    let named = |text: &str, before: &str| {
+        Vec::from_iter(text.split(before).skip(1).map(|rest| rest.split('`').next().unwrap().to_owned()))
+    };
+    let expected = ["audit.file", "require_identity", "token_key_file"];
+    assert_eq!(named(&status, "disagree on `"), expected, "{status}");
+
+    until_success(|| cell.run(&["ready"]));
+    let server = cell.layout.server(1, file("1").as_ref());
+    let check = || {
+        let mut check = bramah(&["check", "--require-identity", "--token-key-file", &file("key")]);
+        stdout(&check.args(server.get_args().skip(1)).output().unwrap())
+    };
+    let found = look_until(check, |found| !found.contains("FAIL  members"));
+    assert!(
+        !found.contains("FAIL  members") && named(&found, "settings of others: `") == expected,
+        "{found}"
+    );
+}
