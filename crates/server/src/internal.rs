@@ -13,7 +13,7 @@ pub use bramah_server_front::process::{memory_limit_of, raise_low_default_of_ope
 pub use bramah_server_front::shared_settings::NOT_SET;
 
 use crate::options::ServerOptions;
-pub use crate::replica::start_with_consul;
+pub use crate::replica::{roll_call, start_with_consul};
 
 /// The settings that a replica with these options would report in its status. Blocks while it reads the keys.
 pub fn shared_settings(options: &ServerOptions, token_key_file: Option<&Path>) -> BTreeMap<String, String> {

@@ -85,13 +85,13 @@ pub struct GrantArgs {
     #[arg(long, group = "granted", value_name = "PATH", value_parser = input::node)]
     pub directory: Vec<String>,
     /// A prefix of etcd's keys, such as /service/; may be repeated. The first one enables etcd's Auth
-    #[arg(long, group = "granted", value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(long, group = "granted", value_name = "PREFIX", value_parser = granted)]
     pub keys: Vec<String>,
     /// A folder of Consul's keys, such as vault/; may be repeated
-    #[arg(long, group = "granted", value_name = "FOLDER")]
+    #[arg(long, group = "granted", value_name = "FOLDER", value_parser = granted)]
     pub consul: Vec<String>,
     /// A service that it may register; may be repeated. This includes --discovery
-    #[arg(long, group = "granted", value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(long, group = "granted", value_name = "NAME", value_delimiter = ',', value_parser = granted)]
     pub service: Vec<String>,
     /// Let it look up services and nodes
     #[arg(long, group = "granted")]
@@ -152,4 +152,13 @@ pub enum TokenCommand {
         #[arg(long, value_name = "NAME", conflicts_with = "token", value_parser = input::principal)]
         principal: Option<Principal>,
     },
+}
+
+/// An empty prefix would grant everything, and usually comes from a variable that is not set.
+fn granted(text: &str) -> Result<String, &'static str> {
+    match input::bare(text) {
+        "" => Err("it is empty"),
+        name if name.ends_with('*') => Err("write it without *, which would be a part of the name"),
+        name => Ok(name.to_owned()),
+    }
 }

@@ -223,9 +223,16 @@ fn consul(consul: ConsulStatus) -> String {
 /// Lines about the newest scheduled backup and the archive, as far as any replica knows them.
 fn backups(replicas: &[Replica]) -> String {
     let known = || replicas.iter().filter_map(|replica| replica.status()?.scheduled_backups.as_ref());
-    let newest = known().max_by_key(|backups| backups.newest_ms).filter(|backups| !backups.newest.is_empty());
-    let newest = newest.map(|backups| {
-        let age = backups.age_ms.map(|age_ms| format!(", {} old", roughly(age_ms))).unwrap_or_default();
+    let named = replicas
+        .iter()
+        .filter_map(Replica::status)
+        .filter_map(|status| Some((status.scheduled_backups.as_ref()?, status.clock_ms)));
+    let newest =
+        named.filter(|(backups, _)| !backups.newest.is_empty()).max_by_key(|(backups, _)| backups.newest_ms);
+    let newest = newest.map(|(backups, clock_ms)| {
+        // Without a shared place, `age_ms` may be that of a backup on another host.
+        let age_ms = clock_ms.map(|now_ms| now_ms.saturating_sub(backups.newest_ms)).or(backups.age_ms);
+        let age = age_ms.map(|age_ms| format!(", {} old", roughly(age_ms))).unwrap_or_default();
         format!("newest backup: {}{age}\n", backups.newest)
     });
     let lag = known().filter_map(|backups| backups.archive_lag_ms).min();

@@ -52,6 +52,13 @@ fn cause(line: &str) -> Option<String> {
     if line.starts_with("[member") {
         return Some("each member begins with [[member]], in double brackets".into());
     }
+    if let Some(group) =
+        line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).filter(|it| is_group(it))
+    {
+        return Some(format!(
+            "the file already has settings of {line}; add to those, as `{group}.NAME = …` if they have no table"
+        ));
+    }
     input::not_toml(line)
 }
 

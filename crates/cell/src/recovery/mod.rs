@@ -7,7 +7,7 @@
 
 mod beginning;
 mod restore;
-mod roll_call;
+pub(crate) mod roll_call;
 
 use std::path::Path;
 use std::sync::Arc;

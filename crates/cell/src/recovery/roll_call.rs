@@ -33,7 +33,7 @@ pub enum RestorePart {
 
 /// What a member has answered.
 enum Member {
-    Waits,
+    Waits { backups_until_ms: u64 },
     HasCell,
     Unknown(String),
 }
@@ -47,10 +47,37 @@ pub async fn roll_call(
     config: &CellConfig,
     transport: &Arc<dyn Transport>,
 ) -> Result<RestorePart, StartError> {
+    roll_call_with_backups(config, transport, 0).await.map(|called| called.part)
+}
+
+/// The result of a roll call.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct RollCall {
+    /// What this replica does.
+    pub part: RestorePart,
+    /// If it restores: the latest moment in the backups of each other member. Without a shared place, only the last leader has
+    /// the end of the history.
+    pub backups_until_ms: Vec<(ReplicaId, u64)>,
+}
+
+/// A [`roll_call`] in which the members also tell each other how far their backups reach.
+///
+/// # Errors
+/// If the peer port cannot be opened.
+pub async fn roll_call_with_backups(
+    config: &CellConfig,
+    transport: &Arc<dyn Transport>,
+    backups_until_ms: u64,
+) -> Result<RollCall, StartError> {
     let failed = |error| StartError::Listen { address: config.peers_listen.clone(), error };
     let listener = transport.listen(&config.peers_listen).await.map_err(failed)?;
     let incoming = transport::incoming(listener, config.tuning.max_peer_connections);
-    let service = PeerRestoreServer::new(Waiting { cell: config.cell.clone(), replica: config.replica });
+    let service = PeerRestoreServer::new(Waiting {
+        cell: config.cell.clone(),
+        replica: config.replica,
+        backups_until_ms,
+    });
     let (decided, is_decided) = oneshot::channel::<()>();
     let serving = tonic::transport::Server::builder().add_service(service);
     let mut serving =
@@ -65,22 +92,23 @@ pub async fn roll_call(
     Ok(part)
 }
 
-async fn decide(config: &CellConfig, transport: &Arc<dyn Transport>) -> RestorePart {
+async fn decide(config: &CellConfig, transport: &Arc<dyn Transport>) -> RollCall {
     let others: Vec<_> = config.members.iter().filter(|(id, _)| *id != config.replica).collect();
     let (mut backoff, mut reminder) = (Backoff::default(), Reminder::default());
     loop {
         let asked = others.iter().map(|(id, member)| ask(config, transport, *id, &member.peer_address));
+        let mut backups_until_ms = Vec::new();
         let mut missing = Vec::new();
         for ((id, _), answer) in others.iter().zip(join_all(asked).await) {
             match answer {
-                Member::HasCell => return RestorePart::Replace,
-                Member::Waits => {}
+                Member::HasCell => return RollCall { part: RestorePart::Replace, backups_until_ms },
+                Member::Waits { backups_until_ms: until_ms } => backups_until_ms.push((*id, until_ms)),
                 Member::Unknown(why) => missing.push(format!("replica {id}: {why}")),
             }
         }
         let first = config.first_member();
         if missing.is_empty() && config.replica == first {
-            return RestorePart::Restore;
+            return RollCall { part: RestorePart::Restore, backups_until_ms };
         }
         if reminder.is_due() {
             let missing = missing.join("; ");
@@ -104,7 +132,7 @@ async fn ask(config: &CellConfig, transport: &Arc<dyn Transport>, id: ReplicaId,
     let unknown = |status: Status| Member::Unknown(status.message().to_owned());
     match timeout(UNLINKED_LIMIT, waits).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
     {
-        Ok(reply) if reply.replica == id => Member::Waits,
+        Ok(reply) if reply.replica == id => Member::Waits { backups_until_ms: reply.backups_until_ms },
         Ok(reply) => Member::Unknown(format!("{address} is replica {}", reply.replica)),
         Err(status) if status.code() == Code::Unimplemented => {
             match introduce(transport, address, request, UNLINKED_LIMIT).await {
@@ -125,13 +153,18 @@ async fn ask(config: &CellConfig, transport: &Arc<dyn Transport>, id: ReplicaId,
 struct Waiting {
     cell: String,
     replica: ReplicaId,
+    backups_until_ms: u64,
 }
 
 #[tonic::async_trait]
 impl PeerRestore for Waiting {
     async fn waits(&self, request: Request<IntroduceRequest>) -> Result<Response<IntroduceReply>, Status> {
         match request.get_ref().cell == self.cell {
-            true => Ok(Response::new(IntroduceReply { replica: self.replica, ..IntroduceReply::default() })),
+            true => Ok(Response::new(IntroduceReply {
+                replica: self.replica,
+                backups_until_ms: self.backups_until_ms,
+                ..IntroduceReply::default()
+            })),
             false => {
                 Err(Status::failed_precondition(format!("this replica belongs to the cell {}", self.cell)))
             }

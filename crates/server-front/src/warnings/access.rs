@@ -76,7 +76,7 @@ impl AccessSurvey {
             format!("all clients are shut out of {}, because the cell has ACLs: {remedy}", name(store))
         });
         let shared = are_nodes_shared(state).then(|| {
-            "applications may change Consul's nodes, and so redirect each other's services: list the agents in /acl/agents, \
+            "applications may change Consul's nodes, and so redirect each other's services: upgrade all replicas and agents, list the agents in /acl/agents, \
              and run `bramah acl set --recursive --write agents --change-acl admins` on /services/.nodes and /services/.agents"
                 .to_owned()
         });

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 pub use config::ServerConfig;
 pub use in_place::{InPlace, start_with_consul};
-pub use server::Server;
+pub use server::{Server, roll_call};
 #[cfg(feature = "testing")]
 pub use test_cell::TestCell;
 

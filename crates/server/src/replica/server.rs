@@ -5,8 +5,8 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use bramah_cell::disk::RealDisk;
-use bramah_cell::internal::{self, Gauge};
-use bramah_cell::recovery::{RestorePart, roll_call};
+use bramah_cell::internal::{self, Gauge, RollCall, roll_call_with_backups};
+use bramah_cell::recovery::RestorePart;
 use bramah_cell::spans::SpanRecorder;
 use bramah_cell::{Cell, CellConfig, StartError, Status, WallClock, World};
 use bramah_dns::internal::{ConsulZone, start_with_consul};
@@ -109,14 +109,7 @@ impl Server {
         config: &ServerConfig,
         options: &ServerOptions,
     ) -> Result<RestorePart, StartError> {
-        Self::calling_roll(cell_config(config), options.peer_transport(&config.cell)?).await
-    }
-
-    fn calling_roll(
-        config: CellConfig,
-        peers: Arc<dyn Transport>,
-    ) -> BoxFuture<'static, Result<RestorePart, StartError>> {
-        Box::pin(async move { roll_call(&config, &peers).await })
+        roll_call(config, options, 0).await.map(|called| called.part)
     }
 
     /// The address of the client port.
@@ -194,6 +187,18 @@ impl Server {
             let _ = tokio::task::spawn_blocking(move || audit.flush(STOP_LIMIT)).await;
         }
     }
+}
+
+/// Like [`Server::roll_call`], and tells the other members how far the backups of this one reach.
+pub fn roll_call<'a>(
+    config: &'a ServerConfig,
+    options: &'a ServerOptions,
+    backups_until_ms: u64,
+) -> BoxFuture<'a, Result<RollCall, StartError>> {
+    Box::pin(async move {
+        roll_call_with_backups(&cell_config(config), &options.peer_transport(&config.cell)?, backups_until_ms)
+            .await
+    })
 }
 
 /// How long a stop waits for the last segments of the archive.

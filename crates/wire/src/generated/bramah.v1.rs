@@ -2752,6 +2752,9 @@ pub struct IntroduceReply {
     /// For probes: the id of the newest folder that it knows of the sender.
     #[prost(uint64, tag = "33")]
     pub newest_folder: u64,
+    /// Before a restore: the latest moment that its folder of backups has, in milliseconds since 1970. 0: none, or unknown.
+    #[prost(uint64, tag = "34")]
+    pub backups_until_ms: u64,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {

@@ -33,8 +33,7 @@ pub(super) async fn run(shared: &Shared, client: &Client, args: &GrantArgs) -> R
         return Err(Failure::usage("a token needs the cell's key: give --key-file, or --no-token"));
     }
     let key = args.key_file.as_deref().filter(|_| !args.no_token).map(token::key).transpose()?;
-    let of_consul =
-        args.consul.iter().map(|folder| format!("/consul/{}", input::bare(folder).trim_start_matches('/')));
+    let of_consul = args.consul.iter().map(|folder| format!("/consul/{}", folder.trim_start_matches('/')));
     let directories = args
         .directory
         .iter()
@@ -59,7 +58,7 @@ pub(super) async fn run(shared: &Shared, client: &Client, args: &GrantArgs) -> R
         grant.directory(directory, false).await?;
     }
     for service in &args.service {
-        grant.directory(&format!("/services/{}", service_directory(input::bare(service))), true).await?;
+        grant.directory(&format!("/services/{}", service_directory(service)), true).await?;
     }
     let (token_file, said) = match key {
         Some(key) => Some(grant.token(&key).await?).unzip(),

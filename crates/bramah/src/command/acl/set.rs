@@ -1,5 +1,7 @@
 //! `bramah acl get` and `bramah acl set`: the ACL names of nodes.
 
+use std::collections::BTreeSet;
+
 use bramah_client::{AclNames, Client, Code, ReplicaStatus};
 use bramah_etcd::keyspace::ACL as ETCD;
 use serde_json::json;
@@ -22,7 +24,31 @@ pub(super) async fn run(shared: &Shared, client: &Client, args: &AclSetArgs) -> 
         change_acl: args.change_acl.as_ref().unwrap_or(&old.change_acl).clone(),
     };
     let path = &args.path;
-    let stat = client.stat(path).await?;
+    let given = [&args.read, &args.write, &args.change_acl];
+    for acl in BTreeSet::from_iter(given.into_iter().flatten().filter(|acl| !acl.is_empty())) {
+        if !shared.is_json() && !path.starts_with("/ls/") && is_missing(client, &lists::file(acl)).await {
+            eprintln!(
+                "warning: {} does not exist, so this ACL allows nobody; '' allows everybody",
+                lists::file(acl)
+            );
+        }
+    }
+    let stat = match client.stat(path).await {
+        Err(error) if error.code() == Code::PermissionDenied => {
+            if given.contains(&&None) || args.dry_run {
+                return Err(Failure::from(error).with_next(
+                    "to change a node that you may not read, give --read, --write and --change-acl",
+                ));
+            }
+            let names = rename(path, &AclNames::default());
+            let set = client.set_acl_names(path, names.clone()).await?;
+            if !args.recursive {
+                return print(shared, path, &names, set.generation);
+            }
+            client.stat(path).await?
+        }
+        stat => stat?,
+    };
     let names = rename(path, &stat.acl);
     if !args.force && stat.acl == AclNames::default() && names != stat.acl {
         refuse_outage(client, path).await?;

@@ -63,10 +63,12 @@ pub(super) async fn findings(
         )];
     }
     let mut findings = Vec::new();
+    let for_etcd = settings.options.etcd.listen.iter().map(|address| ("etcd.listen", address));
     let for_consul = settings.options.consul.listen.iter().map(|address| ("consul.listen", address));
     for (setting, address) in
         [("clients.listen", &settings.clients_listen), ("peers.listen", &settings.peers_listen)]
             .into_iter()
+            .chain(for_etcd)
             .chain(for_consul)
     {
         let free = match resolved(address, limit).await {

@@ -1,8 +1,9 @@
 //! The setting `restore.from`: the members of a cell begin with a backup instead of an empty state.
 
 use bramah_server::backup::utc_text;
+use bramah_server::internal::roll_call;
 use bramah_server::recovery::{self, RestorePart, Restored};
-use bramah_server::{Server, ServerConfig, ServerOptions};
+use bramah_server::{ServerConfig, ServerOptions};
 
 use super::source::Source;
 use crate::output::Failure;
@@ -31,11 +32,24 @@ pub(in crate::command) async fn restore_at_start(
     let source = Source(settings.from, settings.credentials_file);
     // Wrong keys show before the wait.
     source.as_folder()?;
-    if Server::roll_call(config, options).await? != RestorePart::Restore {
+    let called = roll_call(config, options, source.folder_until_ms(&config.cell).await).await?;
+    if called.part != RestorePart::Restore {
         let others = config.members.iter().filter(|(id, _)| *id != config.replica);
         config.join = others.map(|(_, member)| member.peer_address.clone()).collect();
         config.replace = true;
         return Ok(());
+    }
+    let own_ms = source.folder_until_ms(&config.cell).await;
+    let furthest = called.backups_until_ms.into_iter().max_by_key(|(_, until_ms)| *until_ms);
+    if let Some((replica, until_ms)) = furthest.filter(|(_, until_ms)| (1..*until_ms).contains(&own_ms)) {
+        let why = format!(
+            "the backups in {} end at {}, but replica {replica} has some until {}",
+            source.0,
+            utc_text(own_ms),
+            utc_text(until_ms)
+        );
+        return Err(Failure::usage(why)
+            .with_next("copy the backups of all hosts into this folder, and start this replica again"));
     }
     tracing::info!(from = %source.0, until = %settings.until, "no member has data: restoring");
     let found = source.find(settings.history, settings.until).await?;

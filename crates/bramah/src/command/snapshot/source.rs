@@ -103,6 +103,15 @@ impl Source {
         })
     }
 
+    /// The latest moment of a cell that a folder has, or 0. A bucket is not asked, because it is the same for all hosts.
+    pub(super) async fn folder_until_ms(&self, cell: &str) -> u64 {
+        let BackupPlace::Folder(folder) = &self.0 else { return 0 };
+        // A restore from this folder reports what is wrong with it.
+        let histories = BackupTarget::folder(folder.clone()).histories().await.unwrap_or_default();
+        let spans = histories.iter().filter(|history| history.cell() == cell).flat_map(StoredHistory::spans);
+        spans.map(|span| span.to_ms).max().unwrap_or(0)
+    }
+
     /// The state of a moment.
     pub(super) async fn find(&self, history: Option<u64>, until: Until) -> Result<Found, Failure> {
         if self.is_one_backup().await? {

@@ -32,6 +32,7 @@ fn the_status_warns_until_the_last_open_node_is_closed() {
     site.expect_status("may write in the tree, in etcd's keys, in Consul's keys:", true);
     site.api("").put("agent/maintenance?enable=true", "").fails(403, "/services/.nodes");
     assert_fails(&site.by("admin", "acl grant app --no-token --keys /app/"), 1, &["anonymous clients"]);
+    assert_fails(&site.by("admin", "acl grant app --no-token --consul="), 2, &["it is empty"]);
     site.admin("acl grant app --no-token --directory /config --consul app");
     site.api("").put("kv/app/a", "2").ok();
 
@@ -116,4 +117,6 @@ fn a_recursive_change_can_be_previewed_and_names_what_it_leaves_out() {
     site.admin("set --parents /acl/third carol");
     let audit = site.admin("acl audit carol");
     assert!(audit["incomplete"] == true && !audit.to_string().contains("hidden"), "{audit}");
+    site.admin("acl set /a --read= --write= --change-acl=");
+    assert_fails(&site.by("admin", "acl set /a --write admns"), 0, &["/acl/admns does not exist"]);
 }

@@ -130,3 +130,32 @@ fn replicas_that_disagree_are_reported_and_the_tools_work_with_require_identity(
         "{found}"
     );
 }
+
+#[test]
+fn a_restore_does_not_pass_over_the_later_backups_of_another_host() {
+    let backups = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut source = ProcessCell::start_some(1, 0);
+    for (folder, value) in backups.iter().zip(["earlier", "later"]) {
+        start(&mut source, "key", &format!("--backup-to {}", folder.path().display()));
+        assert!(look_until(|| stdout(&source.run(&["status"])).contains("newest backup"), |found| *found));
+        source.json(&["set", "/a", value]);
+        let replica = source.replicas.remove(0);
+        replica.signal(rustix::process::Signal::TERM);
+        replica.wait();
+    }
+    let mut cell = ProcessCell::start_some(2, 0);
+    for folder in &backups {
+        start(&mut cell, "key", &format!("--restore-from {}", folder.path().display()));
+    }
+    cell.replicas[0].wait_for_log("but replica 2 has some until");
+}
+
+#[test]
+fn a_setting_that_is_appended_in_the_wrong_form_is_explained() {
+    for (text, advice) in [
+        ("backup.to = '/a'\n[backup]\nkeep = 1", "`backup.NAME = …`"),
+        ("[backup]\nto = '/a'\ntoken_key_file = 'key'", "move it above the first table"),
+    ] {
+        assert!(bramah::settings::file::parse(text, "file").unwrap_err().to_string().contains(advice));
+    }
+}
