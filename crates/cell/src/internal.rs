@@ -18,7 +18,7 @@ pub use crate::leader::while_leading;
 pub use crate::memory::{Gauge, MemoryUse};
 pub use crate::peers::CheckRenewal;
 pub use crate::policy::{Countdown, Harm, Hindrance, Outlook, Serving};
-pub use crate::recovery::roll_call::{RollCall, roll_call_with_backups};
+pub use crate::recovery::roll_call::{BackupsEnd, RollCall, roll_call_with_backups};
 use crate::requests::Requests;
 pub use crate::requests::{Respond, Responses};
 use crate::spans::SpanRecorder;

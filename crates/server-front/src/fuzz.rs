@@ -13,6 +13,7 @@ use prost::Message;
 
 use crate::identity::authenticator::{Authenticator, Policy, bearer_token};
 use crate::identity::principals::{TokenError, TokenKey};
+use crate::identity::revocation::TokenInfo;
 use crate::identity::token_keys::TokenKeys;
 use crate::members;
 use crate::pinned::PinnedStates;
@@ -172,7 +173,12 @@ fn tokens() {
             match key.verify(&key.signed(bytes), 1) {
                 Ok(principal) => {
                     let expires = u64::from_be_bytes(bytes[1..9].try_into().expect("it has a head"));
-                    let again = key.create(principal.name(), (expires > 0).then_some(expires));
+                    let generation = TokenInfo::of(&key.signed(bytes)).expect("it was verified").generation;
+                    let again = key.create_of_generation(
+                        principal.name(),
+                        (expires > 0).then_some(expires),
+                        generation,
+                    );
                     assert_eq!(again, Ok(key.signed(bytes)));
                 }
                 Err(error) => assert_ne!(error, TokenError::WrongKey),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+pub use bramah_cell::internal::BackupsEnd;
 pub use bramah_machine::internal::{ACCESS_VERSION, access};
 pub use bramah_machine::{Principal, text_lines};
 pub use bramah_server_consul::{consul_routes, service_directory};

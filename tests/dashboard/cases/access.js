@@ -13,7 +13,7 @@ import { eventually } from "../support/wait.js";
 async function createSecret(cell) {
   await cell.run("set", "--parents", "/acl/ops", "alice");
   await cell.run("set", "--parents", "/team/secret", "for alice");
-  await cell.run("acl", "set", "/team/secret", "--read", "ops", "--write", "ops");
+  await cell.run("acl", "set", "/team/secret", "--read", "ops", "--write", "ops", "--force");
 }
 
 test("a user has no permission until signing in with a token, which scripts cannot read", async (t) => {

@@ -17,6 +17,7 @@ test("plain text is not called well, a warning gets a short headline, and a repl
   /** @type {Status} */
   const status = await cell.call("GET", "status");
   const figures = status.replicas[0]?.figures ?? assert.fail("replica 1 has no figures");
+  for (const replica of status.replicas) Object.assign(replica.figures ?? {}, { warnings: [] });
   figures.warnings = [{ about: "plain_text", text: "the client port accepts plain text" }];
   figures.certificate_expires = status.time_ms / 1000 + 40 * 86400;
   Object.assign(status, { health: "ok", problems: [], backups: { age_ms: 600_000, archive_lag_ms: null } });

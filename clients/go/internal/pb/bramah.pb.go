@@ -6605,6 +6605,9 @@ type StatusReply struct {
 	NotPreferredReason string                 `protobuf:"bytes,42,opt,name=not_preferred_reason,json=notPreferredReason,proto3" json:"not_preferred_reason,omitempty"`
 	EtcdMove           *EtcdMove              `protobuf:"bytes,43,opt,name=etcd_move,json=etcdMove,proto3" json:"etcd_move,omitempty"`
 	Consul             *ConsulStatus          `protobuf:"bytes,44,opt,name=consul,proto3" json:"consul,omitempty"`
+	Notices            []*Warning             `protobuf:"bytes,45,rep,name=notices,proto3" json:"notices,omitempty"`
+	Settings           []*SharedSetting       `protobuf:"bytes,46,rep,name=settings,proto3" json:"settings,omitempty"`
+	UsesAcls           *bool                  `protobuf:"varint,47,opt,name=uses_acls,json=usesAcls,proto3,oneof" json:"uses_acls,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -6947,6 +6950,79 @@ func (x *StatusReply) GetConsul() *ConsulStatus {
 	return nil
 }
 
+func (x *StatusReply) GetNotices() []*Warning {
+	if x != nil {
+		return x.Notices
+	}
+	return nil
+}
+
+func (x *StatusReply) GetSettings() []*SharedSetting {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *StatusReply) GetUsesAcls() bool {
+	if x != nil && x.UsesAcls != nil {
+		return *x.UsesAcls
+	}
+	return false
+}
+
+type SharedSetting struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SharedSetting) Reset() {
+	*x = SharedSetting{}
+	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SharedSetting) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SharedSetting) ProtoMessage() {}
+
+func (x *SharedSetting) ProtoReflect() protoreflect.Message {
+	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SharedSetting.ProtoReflect.Descriptor instead.
+func (*SharedSetting) Descriptor() ([]byte, []int) {
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *SharedSetting) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *SharedSetting) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
 type ConsulStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keys          uint64                 `protobuf:"varint,1,opt,name=keys,proto3" json:"keys,omitempty"`
@@ -6958,7 +7034,7 @@ type ConsulStatus struct {
 
 func (x *ConsulStatus) Reset() {
 	*x = ConsulStatus{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6970,7 +7046,7 @@ func (x *ConsulStatus) String() string {
 func (*ConsulStatus) ProtoMessage() {}
 
 func (x *ConsulStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[78]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6983,7 +7059,7 @@ func (x *ConsulStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsulStatus.ProtoReflect.Descriptor instead.
 func (*ConsulStatus) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{78}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ConsulStatus) GetKeys() uint64 {
@@ -7025,7 +7101,7 @@ type PeerLink struct {
 
 func (x *PeerLink) Reset() {
 	*x = PeerLink{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7037,7 +7113,7 @@ func (x *PeerLink) String() string {
 func (*PeerLink) ProtoMessage() {}
 
 func (x *PeerLink) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[79]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7050,7 +7126,7 @@ func (x *PeerLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerLink.ProtoReflect.Descriptor instead.
 func (*PeerLink) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{79}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *PeerLink) GetReplica() uint64 {
@@ -7142,7 +7218,7 @@ type KeyspaceStatus struct {
 
 func (x *KeyspaceStatus) Reset() {
 	*x = KeyspaceStatus{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7154,7 +7230,7 @@ func (x *KeyspaceStatus) String() string {
 func (*KeyspaceStatus) ProtoMessage() {}
 
 func (x *KeyspaceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[80]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7167,7 +7243,7 @@ func (x *KeyspaceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyspaceStatus.ProtoReflect.Descriptor instead.
 func (*KeyspaceStatus) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{80}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *KeyspaceStatus) GetRevision() uint64 {
@@ -7262,7 +7338,7 @@ type EtcdMove struct {
 
 func (x *EtcdMove) Reset() {
 	*x = EtcdMove{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7274,7 +7350,7 @@ func (x *EtcdMove) String() string {
 func (*EtcdMove) ProtoMessage() {}
 
 func (x *EtcdMove) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[81]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7287,7 +7363,7 @@ func (x *EtcdMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdMove.ProtoReflect.Descriptor instead.
 func (*EtcdMove) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{81}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *EtcdMove) GetState() string {
@@ -7349,7 +7425,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7361,7 +7437,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[82]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7374,7 +7450,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{82}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Warning) GetAbout() string {
@@ -7405,7 +7481,7 @@ type ScheduledBackups struct {
 
 func (x *ScheduledBackups) Reset() {
 	*x = ScheduledBackups{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7417,7 +7493,7 @@ func (x *ScheduledBackups) String() string {
 func (*ScheduledBackups) ProtoMessage() {}
 
 func (x *ScheduledBackups) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[83]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7430,7 +7506,7 @@ func (x *ScheduledBackups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduledBackups.ProtoReflect.Descriptor instead.
 func (*ScheduledBackups) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{83}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ScheduledBackups) GetNewest() string {
@@ -7486,7 +7562,7 @@ type ElectionTimes struct {
 
 func (x *ElectionTimes) Reset() {
 	*x = ElectionTimes{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7498,7 +7574,7 @@ func (x *ElectionTimes) String() string {
 func (*ElectionTimes) ProtoMessage() {}
 
 func (x *ElectionTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[84]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7511,7 +7587,7 @@ func (x *ElectionTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectionTimes.ProtoReflect.Descriptor instead.
 func (*ElectionTimes) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{84}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ElectionTimes) GetHeartbeatUs() uint64 {
@@ -7546,7 +7622,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7558,7 +7634,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[85]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7571,7 +7647,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{85}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Traffic) GetWrites() []uint64 {
@@ -7616,7 +7692,7 @@ type ChangeMembersRequest struct {
 
 func (x *ChangeMembersRequest) Reset() {
 	*x = ChangeMembersRequest{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7628,7 +7704,7 @@ func (x *ChangeMembersRequest) String() string {
 func (*ChangeMembersRequest) ProtoMessage() {}
 
 func (x *ChangeMembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[86]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7641,7 +7717,7 @@ func (x *ChangeMembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembersRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembersRequest) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{86}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ChangeMembersRequest) GetDeadlineMs() uint32 {
@@ -7792,7 +7868,7 @@ type MemberAddresses struct {
 
 func (x *MemberAddresses) Reset() {
 	*x = MemberAddresses{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7804,7 +7880,7 @@ func (x *MemberAddresses) String() string {
 func (*MemberAddresses) ProtoMessage() {}
 
 func (x *MemberAddresses) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[87]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7817,7 +7893,7 @@ func (x *MemberAddresses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberAddresses.ProtoReflect.Descriptor instead.
 func (*MemberAddresses) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{87}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *MemberAddresses) GetReplica() uint64 {
@@ -7850,7 +7926,7 @@ type ReplicaNumbers struct {
 
 func (x *ReplicaNumbers) Reset() {
 	*x = ReplicaNumbers{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[88]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7862,7 +7938,7 @@ func (x *ReplicaNumbers) String() string {
 func (*ReplicaNumbers) ProtoMessage() {}
 
 func (x *ReplicaNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[88]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7875,7 +7951,7 @@ func (x *ReplicaNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNumbers.ProtoReflect.Descriptor instead.
 func (*ReplicaNumbers) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{88}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ReplicaNumbers) GetReplicas() []uint64 {
@@ -7895,7 +7971,7 @@ type ReplaceMember struct {
 
 func (x *ReplaceMember) Reset() {
 	*x = ReplaceMember{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[89]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7907,7 +7983,7 @@ func (x *ReplaceMember) String() string {
 func (*ReplaceMember) ProtoMessage() {}
 
 func (x *ReplaceMember) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[89]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7920,7 +7996,7 @@ func (x *ReplaceMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceMember.ProtoReflect.Descriptor instead.
 func (*ReplaceMember) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{89}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ReplaceMember) GetOld() uint64 {
@@ -7947,7 +8023,7 @@ type ChangeMembersReply struct {
 
 func (x *ChangeMembersReply) Reset() {
 	*x = ChangeMembersReply{}
-	mi := &file_bramah_v1_bramah_proto_msgTypes[90]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7959,7 +8035,7 @@ func (x *ChangeMembersReply) String() string {
 func (*ChangeMembersReply) ProtoMessage() {}
 
 func (x *ChangeMembersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_bramah_v1_bramah_proto_msgTypes[90]
+	mi := &file_bramah_v1_bramah_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7972,7 +8048,7 @@ func (x *ChangeMembersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembersReply.ProtoReflect.Descriptor instead.
 func (*ChangeMembersReply) Descriptor() ([]byte, []int) {
-	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{90}
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ChangeMembersReply) GetFailure() *Failure {
@@ -8557,7 +8633,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x0e_current_valueB\a\n" +
 	"\x05_part\"'\n" +
 	"\rStatusRequest\x12\x16\n" +
-	"\x06digest\x18\x01 \x01(\bR\x06digest\"\x9b\r\n" +
+	"\x06digest\x18\x01 \x01(\bR\x06digest\"\xaf\x0e\n" +
 	"\vStatusReply\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\tR\x04cell\x12\x17\n" +
 	"\acell_id\x18\x02 \x01(\x06R\x06cellId\x12\x18\n" +
@@ -8603,12 +8679,20 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x0fleader_priority\x18) \x01(\rH\x03R\x0eleaderPriority\x88\x01\x01\x120\n" +
 	"\x14not_preferred_reason\x18* \x01(\tR\x12notPreferredReason\x120\n" +
 	"\tetcd_move\x18+ \x01(\v2\x13.bramah.v1.EtcdMoveR\betcdMove\x12/\n" +
-	"\x06consul\x18, \x01(\v2\x17.bramah.v1.ConsulStatusR\x06consulB\t\n" +
+	"\x06consul\x18, \x01(\v2\x17.bramah.v1.ConsulStatusR\x06consul\x12,\n" +
+	"\anotices\x18- \x03(\v2\x12.bramah.v1.WarningR\anotices\x124\n" +
+	"\bsettings\x18. \x03(\v2\x18.bramah.v1.SharedSettingR\bsettings\x12 \n" +
+	"\tuses_acls\x18/ \x01(\bH\x04R\busesAcls\x88\x01\x01B\t\n" +
 	"\a_digestB\n" +
 	"\n" +
 	"\b_sync_usB\v\n" +
 	"\t_clock_msB\x12\n" +
-	"\x10_leader_priority\"T\n" +
+	"\x10_leader_priorityB\f\n" +
+	"\n" +
+	"_uses_acls\"7\n" +
+	"\rSharedSetting\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"T\n" +
 	"\fConsulStatus\x12\x12\n" +
 	"\x04keys\x18\x01 \x01(\x04R\x04keys\x12\x1a\n" +
 	"\bsessions\x18\x02 \x01(\x04R\bsessions\x12\x14\n" +
@@ -8720,7 +8804,7 @@ func file_bramah_v1_bramah_proto_rawDescGZIP() []byte {
 }
 
 var file_bramah_v1_bramah_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_bramah_v1_bramah_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
+var file_bramah_v1_bramah_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
 var file_bramah_v1_bramah_proto_goTypes = []any{
 	(Kind)(0),                       // 0: bramah.v1.Kind
 	(Event_Kind)(0),                 // 1: bramah.v1.Event.Kind
@@ -8807,19 +8891,20 @@ var file_bramah_v1_bramah_proto_goTypes = []any{
 	(*Failure)(nil),                 // 82: bramah.v1.Failure
 	(*StatusRequest)(nil),           // 83: bramah.v1.StatusRequest
 	(*StatusReply)(nil),             // 84: bramah.v1.StatusReply
-	(*ConsulStatus)(nil),            // 85: bramah.v1.ConsulStatus
-	(*PeerLink)(nil),                // 86: bramah.v1.PeerLink
-	(*KeyspaceStatus)(nil),          // 87: bramah.v1.KeyspaceStatus
-	(*EtcdMove)(nil),                // 88: bramah.v1.EtcdMove
-	(*Warning)(nil),                 // 89: bramah.v1.Warning
-	(*ScheduledBackups)(nil),        // 90: bramah.v1.ScheduledBackups
-	(*ElectionTimes)(nil),           // 91: bramah.v1.ElectionTimes
-	(*Traffic)(nil),                 // 92: bramah.v1.Traffic
-	(*ChangeMembersRequest)(nil),    // 93: bramah.v1.ChangeMembersRequest
-	(*MemberAddresses)(nil),         // 94: bramah.v1.MemberAddresses
-	(*ReplicaNumbers)(nil),          // 95: bramah.v1.ReplicaNumbers
-	(*ReplaceMember)(nil),           // 96: bramah.v1.ReplaceMember
-	(*ChangeMembersReply)(nil),      // 97: bramah.v1.ChangeMembersReply
+	(*SharedSetting)(nil),           // 85: bramah.v1.SharedSetting
+	(*ConsulStatus)(nil),            // 86: bramah.v1.ConsulStatus
+	(*PeerLink)(nil),                // 87: bramah.v1.PeerLink
+	(*KeyspaceStatus)(nil),          // 88: bramah.v1.KeyspaceStatus
+	(*EtcdMove)(nil),                // 89: bramah.v1.EtcdMove
+	(*Warning)(nil),                 // 90: bramah.v1.Warning
+	(*ScheduledBackups)(nil),        // 91: bramah.v1.ScheduledBackups
+	(*ElectionTimes)(nil),           // 92: bramah.v1.ElectionTimes
+	(*Traffic)(nil),                 // 93: bramah.v1.Traffic
+	(*ChangeMembersRequest)(nil),    // 94: bramah.v1.ChangeMembersRequest
+	(*MemberAddresses)(nil),         // 95: bramah.v1.MemberAddresses
+	(*ReplicaNumbers)(nil),          // 96: bramah.v1.ReplicaNumbers
+	(*ReplaceMember)(nil),           // 97: bramah.v1.ReplaceMember
+	(*ChangeMembersReply)(nil),      // 98: bramah.v1.ChangeMembersReply
 }
 var file_bramah_v1_bramah_proto_depIdxs = []int32{
 	15,  // 0: bramah.v1.SessionRequest.open:type_name -> bramah.v1.OpenSession
@@ -8939,37 +9024,39 @@ var file_bramah_v1_bramah_proto_depIdxs = []int32{
 	6,   // 114: bramah.v1.Failure.reason:type_name -> bramah.v1.Failure.Reason
 	19,  // 115: bramah.v1.StatusReply.leader:type_name -> bramah.v1.Leader
 	20,  // 116: bramah.v1.StatusReply.members:type_name -> bramah.v1.Member
-	89,  // 117: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
-	90,  // 118: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
-	91,  // 119: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
-	92,  // 120: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
-	87,  // 121: bramah.v1.StatusReply.keyspace:type_name -> bramah.v1.KeyspaceStatus
-	86,  // 122: bramah.v1.StatusReply.links:type_name -> bramah.v1.PeerLink
-	88,  // 123: bramah.v1.StatusReply.etcd_move:type_name -> bramah.v1.EtcdMove
-	85,  // 124: bramah.v1.StatusReply.consul:type_name -> bramah.v1.ConsulStatus
-	94,  // 125: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
-	95,  // 126: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
-	95,  // 127: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
-	95,  // 128: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
-	96,  // 129: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
-	94,  // 130: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
-	95,  // 131: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
-	94,  // 132: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
-	82,  // 133: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
-	20,  // 134: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
-	7,   // 135: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
-	22,  // 136: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
-	83,  // 137: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
-	93,  // 138: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
-	17,  // 139: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
-	23,  // 140: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
-	84,  // 141: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
-	97,  // 142: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
-	139, // [139:143] is the sub-list for method output_type
-	135, // [135:139] is the sub-list for method input_type
-	135, // [135:135] is the sub-list for extension type_name
-	135, // [135:135] is the sub-list for extension extendee
-	0,   // [0:135] is the sub-list for field type_name
+	90,  // 117: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
+	91,  // 118: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
+	92,  // 119: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
+	93,  // 120: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
+	88,  // 121: bramah.v1.StatusReply.keyspace:type_name -> bramah.v1.KeyspaceStatus
+	87,  // 122: bramah.v1.StatusReply.links:type_name -> bramah.v1.PeerLink
+	89,  // 123: bramah.v1.StatusReply.etcd_move:type_name -> bramah.v1.EtcdMove
+	86,  // 124: bramah.v1.StatusReply.consul:type_name -> bramah.v1.ConsulStatus
+	90,  // 125: bramah.v1.StatusReply.notices:type_name -> bramah.v1.Warning
+	85,  // 126: bramah.v1.StatusReply.settings:type_name -> bramah.v1.SharedSetting
+	95,  // 127: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
+	96,  // 128: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
+	96,  // 129: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
+	96,  // 130: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
+	97,  // 131: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
+	95,  // 132: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
+	96,  // 133: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
+	95,  // 134: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
+	82,  // 135: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
+	20,  // 136: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
+	7,   // 137: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
+	22,  // 138: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
+	83,  // 139: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
+	94,  // 140: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
+	17,  // 141: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
+	23,  // 142: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
+	84,  // 143: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
+	98,  // 144: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
+	141, // [141:145] is the sub-list for method output_type
+	137, // [137:141] is the sub-list for method input_type
+	137, // [137:137] is the sub-list for extension type_name
+	137, // [137:137] is the sub-list for extension extendee
+	0,   // [0:137] is the sub-list for field type_name
 }
 
 func init() { file_bramah_v1_bramah_proto_init() }
@@ -9068,9 +9155,9 @@ func file_bramah_v1_bramah_proto_init() {
 	file_bramah_v1_bramah_proto_msgTypes[67].OneofWrappers = []any{}
 	file_bramah_v1_bramah_proto_msgTypes[75].OneofWrappers = []any{}
 	file_bramah_v1_bramah_proto_msgTypes[77].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[79].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[83].OneofWrappers = []any{}
-	file_bramah_v1_bramah_proto_msgTypes[86].OneofWrappers = []any{
+	file_bramah_v1_bramah_proto_msgTypes[80].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[84].OneofWrappers = []any{}
+	file_bramah_v1_bramah_proto_msgTypes[87].OneofWrappers = []any{
 		(*ChangeMembersRequest_Add)(nil),
 		(*ChangeMembersRequest_Promote)(nil),
 		(*ChangeMembersRequest_Demote)(nil),
@@ -9085,7 +9172,7 @@ func file_bramah_v1_bramah_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_bramah_v1_bramah_proto_rawDesc), len(file_bramah_v1_bramah_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   91,
+			NumMessages:   92,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -262,6 +262,8 @@ mod tests {
         );
         assert_eq!(library.replace_after.replace(std::time::Duration::from_secs(600)), None);
         assert!(library.memory_limit.is_some() && library.client_threads.is_some());
+        // These are derived from the table, which the library does not have.
+        library.shared_settings.clone_from(&settings.options.shared_settings);
         // As text, so that a new field is compared, too.
         assert_eq!(format!("{:?}", settings.options), format!("{library:?}"));
         assert_eq!(format!("{:?}", server_config(settings).tuning), format!("{:?}", Tuning::default()));

@@ -124,9 +124,10 @@ impl Reader<'_> {
             let name = key.get_ref().as_ref();
             if !MEMBER_KEYS.contains(&name) {
                 let advice = match nearest(name, MEMBER_KEYS) {
-                    _ if table::find(name).is_some() => "move it above the first table".into(),
                     Some(key) => format!("did you mean `member.{key}`?"),
-                    None => "a [[member]] has `id`, `peers` and `clients`".into(),
+                    None => "a [[member]] has `id`, `peers` and `clients`, \
+                             and other settings go above the first table"
+                        .into(),
                 };
                 let line = line_of(self.text, key.span().start);
                 return Err(self.error(line, format!("`member.{name}` is not a setting; {advice}")));

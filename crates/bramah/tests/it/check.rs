@@ -67,7 +67,7 @@ fn a_cell_is_checked_while_it_runs() {
 
     let other_times = ["--heartbeat", "60ms", "--election-max", "300ms"];
     let (_, findings) = check(&cell.layout, 1, &data, &other_times);
-    assert_found(&findings, "settings of others", &["WARN"; 3], "`heartbeat` 50ms");
+    assert_found(&findings, "settings of others", &["WARN"; 6], "here, but");
     let (code, findings) = check(&cell.layout, 2, &data, &[]);
     assert_eq!(code, Some(1));
     assert_found(&findings, "data folder", &["FAIL"], "belongs to replica 1");

@@ -232,8 +232,13 @@ fn status_shows_every_replica_and_the_one_that_is_down() {
         let replicas = status["replicas"].as_array().expect("a list");
         replicas.iter().filter(|replica| replica["role"] == "leader").count() == 1
     };
-    let rows =
-        |table: &str| table.lines().skip_while(|line| !line.contains("supports version")).skip(1).count();
+    let rows = |table: &str| {
+        table
+            .lines()
+            .skip_while(|line| !line.contains("supports version"))
+            .filter(|line| !line.starts_with("replica"))
+            .count()
+    };
     let table_at = |address: &str| {
         let is_complete = |table: &String| rows(table) == 3 && table.matches(" healthy").count() == 3;
         look_until(|| stdout(&run(&["--addresses", address, "status"])), is_complete)

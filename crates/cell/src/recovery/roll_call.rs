@@ -33,7 +33,7 @@ pub enum RestorePart {
 
 /// What a member has answered.
 enum Member {
-    Waits { backups_until_ms: u64 },
+    Waits(BackupsEnd),
     HasCell,
     Unknown(String),
 }
@@ -47,7 +47,17 @@ pub async fn roll_call(
     config: &CellConfig,
     transport: &Arc<dyn Transport>,
 ) -> Result<RestorePart, StartError> {
-    roll_call_with_backups(config, transport, 0).await.map(|called| called.part)
+    roll_call_with_backups(config, transport, BackupsEnd::default()).await.map(|called| called.part)
+}
+
+/// The latest moment that some backups can restore. The default stands for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(clippy::exhaustive_structs, reason = "internal")]
+pub struct BackupsEnd {
+    /// This comes first, because a later history may have lower entries.
+    pub time_ms: u64,
+    /// The log entry. The names of the files have only whole seconds.
+    pub entry: u64,
 }
 
 /// The result of a roll call.
@@ -58,7 +68,7 @@ pub struct RollCall {
     pub part: RestorePart,
     /// If it restores: the latest moment in the backups of each other member. Without a shared place, only the last leader has
     /// the end of the history.
-    pub backups_until_ms: Vec<(ReplicaId, u64)>,
+    pub ends: Vec<(ReplicaId, BackupsEnd)>,
 }
 
 /// A [`roll_call`] in which the members also tell each other how far their backups reach.
@@ -68,16 +78,12 @@ pub struct RollCall {
 pub async fn roll_call_with_backups(
     config: &CellConfig,
     transport: &Arc<dyn Transport>,
-    backups_until_ms: u64,
+    end: BackupsEnd,
 ) -> Result<RollCall, StartError> {
     let failed = |error| StartError::Listen { address: config.peers_listen.clone(), error };
     let listener = transport.listen(&config.peers_listen).await.map_err(failed)?;
     let incoming = transport::incoming(listener, config.tuning.max_peer_connections);
-    let service = PeerRestoreServer::new(Waiting {
-        cell: config.cell.clone(),
-        replica: config.replica,
-        backups_until_ms,
-    });
+    let service = PeerRestoreServer::new(Waiting { cell: config.cell.clone(), replica: config.replica, end });
     let (decided, is_decided) = oneshot::channel::<()>();
     let serving = tonic::transport::Server::builder().add_service(service);
     let mut serving =
@@ -97,18 +103,18 @@ async fn decide(config: &CellConfig, transport: &Arc<dyn Transport>) -> RollCall
     let (mut backoff, mut reminder) = (Backoff::default(), Reminder::default());
     loop {
         let asked = others.iter().map(|(id, member)| ask(config, transport, *id, &member.peer_address));
-        let mut backups_until_ms = Vec::new();
+        let mut ends = Vec::new();
         let mut missing = Vec::new();
         for ((id, _), answer) in others.iter().zip(join_all(asked).await) {
             match answer {
-                Member::HasCell => return RollCall { part: RestorePart::Replace, backups_until_ms },
-                Member::Waits { backups_until_ms: until_ms } => backups_until_ms.push((*id, until_ms)),
+                Member::HasCell => return RollCall { part: RestorePart::Replace, ends },
+                Member::Waits(end) => ends.push((*id, end)),
                 Member::Unknown(why) => missing.push(format!("replica {id}: {why}")),
             }
         }
         let first = config.first_member();
         if missing.is_empty() && config.replica == first {
-            return RollCall { part: RestorePart::Restore, backups_until_ms };
+            return RollCall { part: RestorePart::Restore, ends };
         }
         if reminder.is_due() {
             let missing = missing.join("; ");
@@ -132,7 +138,9 @@ async fn ask(config: &CellConfig, transport: &Arc<dyn Transport>, id: ReplicaId,
     let unknown = |status: Status| Member::Unknown(status.message().to_owned());
     match timeout(UNLINKED_LIMIT, waits).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
     {
-        Ok(reply) if reply.replica == id => Member::Waits { backups_until_ms: reply.backups_until_ms },
+        Ok(reply) if reply.replica == id => {
+            Member::Waits(BackupsEnd { time_ms: reply.backups_until_ms, entry: reply.backups_until_entry })
+        }
         Ok(reply) => Member::Unknown(format!("{address} is replica {}", reply.replica)),
         Err(status) if status.code() == Code::Unimplemented => {
             match introduce(transport, address, request, UNLINKED_LIMIT).await {
@@ -153,7 +161,7 @@ async fn ask(config: &CellConfig, transport: &Arc<dyn Transport>, id: ReplicaId,
 struct Waiting {
     cell: String,
     replica: ReplicaId,
-    backups_until_ms: u64,
+    end: BackupsEnd,
 }
 
 #[tonic::async_trait]
@@ -162,7 +170,8 @@ impl PeerRestore for Waiting {
         match request.get_ref().cell == self.cell {
             true => Ok(Response::new(IntroduceReply {
                 replica: self.replica,
-                backups_until_ms: self.backups_until_ms,
+                backups_until_ms: self.end.time_ms,
+                backups_until_entry: self.end.entry,
                 ..IntroduceReply::default()
             })),
             false => {

@@ -253,7 +253,8 @@ impl Claims<'_> {
         let (expires, rest) = split_number(&token[1..token.len() - MAC_BYTES])?;
         let (generation, name) = match token[0] {
             VERSION => (0, rest),
-            GENERATION_VERSION => split_number(rest)?,
+            // Each token has one form, so version 2 never has the generation 0.
+            GENERATION_VERSION if !rest.starts_with(&[0; 8]) => split_number(rest)?,
             _ => return Err(TokenError::Malformed("it has another version")),
         };
         Ok(Claims { expires, generation, name })

@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use bramah_cell::disk::RealDisk;
-use bramah_cell::internal::{self, Gauge, RollCall, roll_call_with_backups};
+use bramah_cell::internal::{self, BackupsEnd, Gauge, RollCall, roll_call_with_backups};
 use bramah_cell::recovery::RestorePart;
 use bramah_cell::spans::SpanRecorder;
 use bramah_cell::{Cell, CellConfig, StartError, Status, WallClock, World};
@@ -109,7 +109,7 @@ impl Server {
         config: &ServerConfig,
         options: &ServerOptions,
     ) -> Result<RestorePart, StartError> {
-        roll_call(config, options, 0).await.map(|called| called.part)
+        roll_call(config, options, BackupsEnd::default()).await.map(|called| called.part)
     }
 
     /// The address of the client port.
@@ -193,11 +193,10 @@ impl Server {
 pub fn roll_call<'a>(
     config: &'a ServerConfig,
     options: &'a ServerOptions,
-    backups_until_ms: u64,
+    end: BackupsEnd,
 ) -> BoxFuture<'a, Result<RollCall, StartError>> {
     Box::pin(async move {
-        roll_call_with_backups(&cell_config(config), &options.peer_transport(&config.cell)?, backups_until_ms)
-            .await
+        roll_call_with_backups(&cell_config(config), &options.peer_transport(&config.cell)?, end).await
     })
 }
 

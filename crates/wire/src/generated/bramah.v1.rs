@@ -2755,6 +2755,9 @@ pub struct IntroduceReply {
     /// Before a restore: the latest moment that its folder of backups has, in milliseconds since 1970. 0: none, or unknown.
     #[prost(uint64, tag = "34")]
     pub backups_until_ms: u64,
+    /// The log entry of that moment.
+    #[prost(uint64, tag = "35")]
+    pub backups_until_entry: u64,
 }
 /// Nested message and enum types in `IntroduceReply`.
 pub mod introduce_reply {

@@ -32,21 +32,23 @@ pub(in crate::command) async fn restore_at_start(
     let source = Source(settings.from, settings.credentials_file);
     // Wrong keys show before the wait.
     source.as_folder()?;
-    let called = roll_call(config, options, source.folder_until_ms(&config.cell).await).await?;
+    let called =
+        roll_call(config, options, source.end_of_folder(&config.cell).await.unwrap_or_default()).await?;
     if called.part != RestorePart::Restore {
         let others = config.members.iter().filter(|(id, _)| *id != config.replica);
         config.join = others.map(|(_, member)| member.peer_address.clone()).collect();
         config.replace = true;
         return Ok(());
     }
-    let own_ms = source.folder_until_ms(&config.cell).await;
-    let furthest = called.backups_until_ms.into_iter().max_by_key(|(_, until_ms)| *until_ms);
-    if let Some((replica, until_ms)) = furthest.filter(|(_, until_ms)| (1..*until_ms).contains(&own_ms)) {
+    if let Some((replica, latest)) = called.ends.into_iter().max_by_key(|(_, end)| *end)
+        && let Some(own) = source.end_of_folder(&config.cell).await
+        && own < latest
+    {
         let why = format!(
-            "the backups in {} end at {}, but replica {replica} has some until {}",
+            "the backups in {} end at {}, but replica {replica} has later ones, until {}",
             source.0,
-            utc_text(own_ms),
-            utc_text(until_ms)
+            utc_text(own.time_ms),
+            utc_text(latest.time_ms)
         );
         return Err(Failure::usage(why)
             .with_next("copy the backups of all hosts into this folder, and start this replica again"));

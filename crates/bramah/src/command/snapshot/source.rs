@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bramah_server::backup::{Backup, Until};
+use bramah_server::internal::BackupsEnd;
 use bramah_server::{BackupTarget, StoredHistory};
 use tokio::task::spawn_blocking;
 
@@ -103,13 +104,13 @@ impl Source {
         })
     }
 
-    /// The latest moment of a cell that a folder has, or 0. A bucket is not asked, because it is the same for all hosts.
-    pub(super) async fn folder_until_ms(&self, cell: &str) -> u64 {
-        let BackupPlace::Folder(folder) = &self.0 else { return 0 };
+    /// The latest moment of a cell that a folder has. A bucket is not asked, because it is the same for all hosts.
+    pub(super) async fn end_of_folder(&self, cell: &str) -> Option<BackupsEnd> {
+        let BackupPlace::Folder(folder) = &self.0 else { return None };
         // A restore from this folder reports what is wrong with it.
         let histories = BackupTarget::folder(folder.clone()).histories().await.unwrap_or_default();
         let spans = histories.iter().filter(|history| history.cell() == cell).flat_map(StoredHistory::spans);
-        spans.map(|span| span.to_ms).max().unwrap_or(0)
+        spans.map(|span| BackupsEnd { time_ms: span.to_ms, entry: span.last_entry }).max()
     }
 
     /// The state of a moment.

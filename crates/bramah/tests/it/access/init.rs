@@ -147,7 +147,7 @@ fn a_restore_does_not_pass_over_the_later_backups_of_another_host() {
     for folder in &backups {
         start(&mut cell, "key", &format!("--restore-from {}", folder.path().display()));
     }
-    cell.replicas[0].wait_for_log("but replica 2 has some until");
+    cell.replicas[0].wait_for_log("but replica 2 has later ones");
 }
 
 #[test]
