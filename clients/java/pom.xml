@@ -56,6 +56,10 @@
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
         <version>3.5.4</version>
+        <configuration>
+          <!-- With fewer processors, the JDK does not use its common pool, and so hides a dependence on it. -->
+          <argLine>-XX:ActiveProcessorCount=4</argLine>
+        </configuration>
       </plugin>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>

@@ -5,7 +5,9 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.lang.System.Logger.Level;
 import java.net.http.HttpResponse;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.function.Consumer;
@@ -60,7 +62,12 @@ public final class Client implements AutoCloseable {
 
     /** Returns the lock of a node, without contacting the cell. A missing node is created as a file. */
     public DistributedLock lock(String path) {
-        return new DistributedLock(this, path, false, Duration.ZERO);
+        return new DistributedLock(this, path, DistributedLock.Mode.EXCLUSIVE, false, Duration.ZERO);
+    }
+
+    /** Returns the semaphore in a directory, without contacting the cell. All its users must give the same number. */
+    public DistributedSemaphore semaphore(String path, int permits) {
+        return new DistributedSemaphore(this, path, permits);
     }
 
     /** Returns the election in a file, without contacting the cell. */
@@ -94,6 +101,25 @@ public final class Client implements AutoCloseable {
                 .map(it -> new Contents(
                         it.body(),
                         it.headers().firstValueAsLong("Bramah-Generation").orElseThrow()));
+    }
+
+    /**
+     * The sorted names in a directory. A missing one counts as empty. More than 1,000 names are read in pages, and so may
+     * lack changes that happen meanwhile.
+     */
+    public List<String> list(String path) {
+        var names = new ArrayList<String>();
+        Json page;
+        do {
+            String after = names.isEmpty() ? "" : names.get(names.size() - 1);
+            var request =
+                    new Request("GET", "directories", path).with("limit", 1000).with("after", after);
+            page = find(request).map(Replicas::json).orElse(new Json(null));
+            page.get("entries")
+                    .items()
+                    .forEach(entry -> names.add(entry.get("name").text()));
+        } while (page.get("more").isTrue());
+        return names;
     }
 
     /** Writes a file of up to 256 KiB, and returns its generation. For a condition, use a {@link #transaction}. */
@@ -168,7 +194,7 @@ public final class Client implements AutoCloseable {
             throw BramahException.closed();
         }
         try {
-            return replicas.call(request, deadline());
+            return replicas.callInTurn(request, deadline());
         } catch (InterruptedException stopped) {
             throw BramahException.interrupted(!request.method.equals("GET"));
         }

@@ -36,7 +36,7 @@ public final class ClientBuilder {
         return this;
     }
 
-    /** Uses TLS, and presents a certificate. Both PEM files may be the same, and the key must be in PKCS #8. */
+    /** Uses TLS, and presents a certificate. Both PEM files may be the same, and the key must not be encrypted. */
     public ClientBuilder certificate(Path certificateFile, Path keyFile) {
         files = new PemFiles(files.authority(), certificateFile, keyFile);
         return this;

@@ -31,7 +31,7 @@ final class EventStream implements AutoCloseable, Flow.Subscriber<String> {
         HttpResponse.BodyHandler<String> handler = head -> head.statusCode() == 200
                 ? HttpResponse.BodySubscribers.fromLineSubscriber(this, done -> "", UTF_8, "\n")
                 : HttpResponse.BodySubscribers.ofString(UTF_8);
-        exchange = replicas.begin(address, request, (long) Replicas.ATTEMPT, handler);
+        exchange = Background.call(() -> replicas.exchange(address, request, (long) Replicas.ATTEMPT, handler));
         exchange.whenComplete(
                 (end, error) -> onError(end == null ? error : BramahException.of(end.statusCode(), end.body())));
     }

@@ -10,6 +10,8 @@ public final class Hold implements AutoCloseable {
     private final Session session;
     private final String path;
     final String owner;
+    private final Request request;
+    private final Signal changed;
     /** The thread that has locked a {@link DistributedLock}. The work under any other hold may run anywhere. */
     volatile Thread thread;
     /** The cell has said that it holds the lock, or waits for it. */
@@ -20,10 +22,12 @@ public final class Hold implements AutoCloseable {
     private String sequencer = "";
     private boolean isClosed;
 
-    Hold(Session session, String path, String owner) {
+    Hold(Session session, String path, String owner, Request request) {
         this.session = session;
         this.path = path;
         this.owner = owner;
+        this.request = request;
+        changed = new Signal(session);
     }
 
     /** For the thread that closes the client. */
@@ -41,8 +45,17 @@ public final class Hold implements AutoCloseable {
     boolean awaitGrant(String answer, double deadline) throws InterruptedException {
         synchronized (session) {
             granted(answer);
-            Threads.await(session, () -> isTrusted() || isOver(), deadline);
+        }
+        changed.await(() -> isTrusted() || isOver(), deadline);
+        synchronized (session) {
             return isTrusted();
+        }
+    }
+
+    /** Wakes the threads that wait on this hold, unless it is still in the queue. */
+    void wake() {
+        if (!sequencer.isEmpty() || isOver()) {
+            changed.wake();
         }
     }
 
@@ -92,12 +105,12 @@ public final class Hold implements AutoCloseable {
     /** Waits until the lock is in jeopardy, lost or closed. Returns false if it is still held after this time. */
     public boolean awaitUntrusted(Duration time) throws InterruptedException {
         double deadline = Threads.after(time);
-        synchronized (session) {
-            while (isHeld() && Threads.now() < deadline) {
-                session.wait(Threads.left(Math.min(deadline, session.validUntil())));
+        while (!changed.await(() -> !isHeld(), Math.min(deadline, session.validUntil()))) {
+            if (Threads.now() >= deadline) {
+                return false;
             }
-            return !isHeld();
         }
+        return true;
     }
 
     /** Waits while the session is in jeopardy. Returns true if the lock is held, and so was never lost. */
@@ -110,7 +123,8 @@ public final class Hold implements AutoCloseable {
         synchronized (session) {
             if (!isClosed) {
                 isClosed = true;
-                session.release(path, owner, sequencer);
+                session.release(path, owner, sequencer, request.attempt);
+                wake();
             }
         }
     }

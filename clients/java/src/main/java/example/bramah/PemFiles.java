@@ -42,7 +42,7 @@ record PemFiles(Path authority, Path certificate, Path key) {
         if (certificate != null) {
             Certificate[] chain = chain(certificate);
             var factory = KeyFactory.getInstance(chain[0].getPublicKey().getAlgorithm());
-            var encoded = new PKCS8EncodedKeySpec(blocks(key, "PRIVATE KEY").get(0));
+            var encoded = new PKCS8EncodedKeySpec(privateKey(chain[0]));
             own.setKeyEntry("own", factory.generatePrivate(encoded), new char[0], chain);
         }
         var trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
@@ -52,6 +52,13 @@ record PemFiles(Path authority, Path certificate, Path key) {
         var context = SSLContext.getInstance("TLS");
         context.init(keys.getKeyManagers(), trust.getTrustManagers(), null);
         return context;
+    }
+
+    private byte[] privateKey(Certificate own) throws IOException {
+        List<byte[]> traditional = find(key, "(?:EC|RSA) PRIVATE KEY");
+        return traditional.isEmpty()
+                ? blocks(key, "PRIVATE KEY").get(0)
+                : Pkcs8.wrap(traditional.get(0), own.getPublicKey());
     }
 
     private static KeyStore emptyStore() throws IOException, GeneralSecurityException {
@@ -68,14 +75,19 @@ record PemFiles(Path authority, Path certificate, Path key) {
         return chain.toArray(Certificate[]::new);
     }
 
-    private static List<byte[]> blocks(Path file, String label) throws IOException {
+    private static List<byte[]> find(Path file, String label) throws IOException {
         var found = Pattern.compile("-----BEGIN " + label + "-----([^-]*)-----END")
                 .matcher(new String(Files.readAllBytes(file), UTF_8));
-        var blocks = found.results()
+        return found.results()
                 .map(it -> Base64.getMimeDecoder().decode(it.group(1)))
                 .toList();
+    }
+
+    private static List<byte[]> blocks(Path file, String label) throws IOException {
+        List<byte[]> blocks = find(file, label);
         if (blocks.isEmpty()) {
-            throw new IOException(file + " has no \"BEGIN " + label + "\"; use PEM in UTF-8, and a key in PKCS #8");
+            throw new IOException(
+                    file + " has no \"BEGIN " + label + "\"; use PEM in UTF-8, and a key without a password");
         }
         return blocks;
     }

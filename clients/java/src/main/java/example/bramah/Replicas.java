@@ -18,6 +18,7 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
@@ -28,6 +29,10 @@ final class Replicas {
     /** How long the first attempt of a call may take. Each round through the addresses adds as much. */
     static final double ATTEMPT = 2500;
 
+    /** Each call takes a thread and one of the replica's connections, however many virtual threads there are. */
+    private static final int CONCURRENT_CALLS = 64;
+
+    private final Semaphore turns = new Semaphore(CONCURRENT_CALLS, true);
     private final Settings settings;
     private final Distances distances = new Distances(this::roundTrip);
     private volatile List<String> addresses;
@@ -115,8 +120,9 @@ final class Replicas {
         return http;
     }
 
-    <T> CompletableFuture<HttpResponse<T>> begin(
-            String address, Request request, long timeout, HttpResponse.BodyHandler<T> handler) {
+    /** Blocks until the response has ended. {@link HttpClient#sendAsync} would complete in the JVM's common pool. */
+    <T> HttpResponse<T> exchange(String address, Request request, long timeout, HttpResponse.BodyHandler<T> handler)
+            throws IOException, InterruptedException {
         var builder = HttpRequest.newBuilder(
                 URI.create((settings.tls() ? "https://" : "http://") + address + request.target));
         builder.method(request.method, HttpRequest.BodyPublishers.ofByteArray(request.body));
@@ -130,23 +136,20 @@ final class Replicas {
         } catch (Exception error) {
             // The message of a refused header would show the token.
             String why = error instanceof IOException ? error.toString() : "it must be one line of ASCII";
-            return CompletableFuture.failedFuture(
-                    new BramahException("unauthenticated", "cannot use the token: " + why, false));
+            throw new BramahException("unauthenticated", "cannot use the token: " + why, false);
         }
-        return http().sendAsync(builder.build(), handler);
+        return http().send(builder.build(), handler);
     }
 
     /** One attempt. {@link #failure} explains why it has failed. */
     CompletableFuture<HttpResponse<byte[]>> send(String address, Request request, double deadline) {
         checkDistance(address);
         long timeout = Threads.left(deadline);
-        var exchange = begin(address, request, timeout, HttpResponse.BodyHandlers.ofByteArray());
-        var limited = exchange.thenApply(Replicas::successful).orTimeout(timeout, TimeUnit.MILLISECONDS);
-        return limited.whenComplete((response, error) -> {
-            if (!exchange.isDone()) {
-                exchange.cancel(true);
-            }
-        });
+        var attempt = Background.call(
+                timeout,
+                () -> successful(exchange(address, request, timeout, HttpResponse.BodyHandlers.ofByteArray())));
+        request.attempt = attempt;
+        return attempt;
     }
 
     private static HttpResponse<byte[]> successful(HttpResponse<byte[]> response) {
@@ -163,6 +166,19 @@ final class Replicas {
         String why = error instanceof TimeoutException ? "the cell has not answered in time" : error.toString();
         boolean unsent = error instanceof ConnectException || error instanceof HttpConnectTimeoutException;
         return error instanceof BramahException known ? known : new BramahException("unavailable", why, !unsent);
+    }
+
+    /** Makes a {@link #call} for the application. Those of the session itself never wait behind these. */
+    HttpResponse<byte[]> callInTurn(Request request, double deadline) throws InterruptedException {
+        if (!turns.tryAcquire(Threads.left(deadline), TimeUnit.MILLISECONDS)) {
+            throw new BramahException(
+                    "unavailable", "the cell has not served this client's earlier calls in time", false);
+        }
+        try {
+            return call(request, deadline);
+        } finally {
+            request.attempt.whenComplete((response, error) -> turns.release());
+        }
     }
 
     /** Repeats a request after temporary failures, until the deadline. It must be safe to repeat. */
@@ -184,7 +200,10 @@ final class Replicas {
                     throw new BramahException(
                             failure.code(), failure.reason, failure.getMessage(), hides || failure.mayHaveBeenDone());
                 }
-                problems.put(address, failure.getMessage());
+                // The deadline cuts the last attempt short, which says less than an earlier failure, such as one of
+                // TLS.
+                boolean timedOut = error.getCause() instanceof TimeoutException;
+                problems.merge(address, failure.getMessage(), (earlier, latest) -> timedOut ? earlier : latest);
                 leave(address);
                 Threads.backOff(round);
                 if (Threads.now() >= deadline) {

@@ -3,16 +3,19 @@ package example.bramah;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.net.URLEncoder;
-import java.util.HashMap;
 import java.util.Map;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 
 /** A request of the HTTP API, which can be sent to any replica. */
 final class Request {
     final String method;
-    final Map<String, String> headers = new HashMap<>();
+    final Map<String, String> headers = new ConcurrentHashMap<>();
     String target;
     byte[] body = {};
+    /** The latest attempt to send it, which goes on if its caller is interrupted. */
+    volatile CompletableFuture<?> attempt = CompletableFuture.completedFuture(null);
 
     Request(String method, String route) {
         this.method = method;

@@ -6,14 +6,17 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
 
 /** One session, and the locks that it holds or waits for. Its monitor also guards the state of each {@link Hold}. */
 final class Session {
     /** The stream of events reports its progress every second. */
     private static final long LONGEST_SILENCE = 3000;
+
+    private static final int CONCURRENT_RELEASES = 32;
 
     final long id;
     final Replicas replicas;
@@ -23,7 +26,10 @@ final class Session {
     /** By their owners. Each acquisition has its own, so no late request or report can concern a later one. */
     final Map<String, Hold> holds = new HashMap<>();
 
-    private final Set<String> releasing = new HashSet<>();
+    /** The releases that the cell has not answered, by their owners. */
+    private final Map<String, CountDownLatch> releasing = new HashMap<>();
+
+    private final Executor releases = Background.pool("release", CONCURRENT_RELEASES);
     private long owners;
     /** The replica at which the lease is being renewed, and a number that tells these stays apart. */
     private String replica;
@@ -111,9 +117,14 @@ final class Session {
                             compare(placed, lease.get("claims").items());
                             renewed(lease.get("lease_ms").number(), sent, isFirst);
                         }
-                        notifyAll();
+                        wakeAll();
                     }
                 });
+    }
+
+    private void wakeAll() {
+        holds.values().forEach(Hold::wake);
+        notifyAll();
     }
 
     private void renewed(long lease, double sent, boolean isFirst) {
@@ -126,7 +137,7 @@ final class Session {
     }
 
     private void failed(BramahException failure, boolean isFirst) {
-        Threads.LOG.log(
+        Background.log(
                 failure.isTemporary() ? Level.DEBUG : Level.INFO, "a keep-alive has failed: " + failure.getMessage());
         if (failure.is("session_expired")) {
             expire(failure.getMessage());
@@ -146,7 +157,7 @@ final class Session {
                 holds.get(owner).granted(claim.get("sequencer").text());
             } else {
                 // A request has arrived after its caller gave up.
-                release(claim.get("path").text(), owner, "");
+                release(claim.get("path").text(), owner, "", CompletableFuture.completedFuture(null));
             }
         }
         placed.stream().filter(hold -> !listed.contains(hold.owner)).forEach(hold -> hold.wasTakenAway = true);
@@ -172,7 +183,7 @@ final class Session {
         }
         if (message.name().equals("granted") && hold != null) {
             hold.granted(message.data().get("sequencer").text());
-            notifyAll();
+            hold.wake();
         } else if (!message.name().equals("progress")) {
             askSoon();
         }
@@ -183,66 +194,74 @@ final class Session {
         notifyAll();
     }
 
-    synchronized Hold newHold(String path) {
+    synchronized Hold newHold(String path, Request request) {
         if (isClosing) {
             throw BramahException.closed();
         }
         follower = follower == null ? Threads.start("events", this::followEvents) : follower;
-        var hold = new Hold(this, path, Long.toString(++owners));
+        var hold = new Hold(this, path, Long.toString(++owners), request);
         holds.put(hold.owner, hold);
         return hold;
     }
 
-    /** Releases a lock, or leaves its queue, in the background. The end of the session does the same. */
-    synchronized void release(String path, String owner, String sequencer) {
+    /**
+     * Releases a lock, or leaves its queue, in the background. The end of the session does the same. The release waits for
+     * the answer to the acquisition, which it could otherwise overtake.
+     */
+    synchronized void release(String path, String owner, String sequencer, CompletableFuture<?> acquisition) {
         holds.remove(owner);
         notifyAll();
-        if (end == null && releasing.add(owner)) {
-            insist(path, owner, sequencer);
+        if (end == null && releasing.putIfAbsent(owner, new CountDownLatch(1)) == null) {
+            Request request = own(new Request("DELETE", "locks", path)).with("owner", owner);
+            if (!sequencer.isEmpty()) {
+                request.with("sequencer", sequencer);
+            }
+            Runnable job = () -> Threads.run(() -> insist(owner, request));
+            acquisition.whenComplete((answer, error) -> releases.execute(job));
         }
     }
 
-    private void insist(String path, String owner, String sequencer) {
-        String address = replicas.current();
-        Request request = own(new Request("DELETE", "locks", path)).with("owner", owner);
-        replicas.send(
-                        address,
-                        sequencer.isEmpty() ? request : request.with("sequencer", sequencer),
-                        Threads.now() + 2 * Replicas.ATTEMPT)
-                .whenComplete((done, error) -> {
-                    if (error != null && Replicas.failure(error).isTemporary() && !hasEnded()) {
-                        replicas.leave(address);
-                        CompletableFuture.delayedExecutor(250, TimeUnit.MILLISECONDS, Runnable::run)
-                                .execute(() -> insist(path, owner, sequencer));
-                        return;
-                    }
-                    synchronized (this) {
-                        releasing.remove(owner);
-                        notifyAll();
-                    }
-                });
+    private void insist(String owner, Request release) throws InterruptedException {
+        boolean isAnswered = false;
+        while (!isAnswered && !hasEnded()) {
+            try {
+                replicas.call(release, Threads.after(settings.lease()));
+                isAnswered = true;
+            } catch (BramahException failure) {
+                isAnswered = !failure.isTemporary();
+            }
+        }
+        synchronized (this) {
+            releasing.remove(owner).countDown();
+        }
     }
 
-    synchronized void awaitRelease(String owner, double deadline) throws InterruptedException {
-        Threads.await(this, () -> !releasing.contains(owner), deadline);
+    void awaitRelease(String owner, double deadline) throws InterruptedException {
+        CountDownLatch answered;
+        synchronized (this) {
+            answered = releasing.get(owner);
+        }
+        if (answered != null) {
+            answered.await(Threads.left(deadline), TimeUnit.MILLISECONDS);
+        }
     }
 
     synchronized void expire(String why) {
         if (end == null) {
             end = why;
-            Threads.LOG.log(
+            Background.log(
                     isClosing ? Level.DEBUG : Level.WARNING,
                     "session " + id + " is over, and its locks are lost: " + why);
             Optional.ofNullable(follower).ifPresent(Thread::interrupt);
-            notifyAll();
+            wakeAll();
         }
     }
 
     /** Ends the trust in all locks. Those without work go with the session. */
     synchronized void beginClose() {
         isClosing = true;
+        wakeAll();
         holds.values().removeIf(Hold::hasNoWork);
-        notifyAll();
     }
 
     /** Ends the session in the cell, which passes its locks on, once the application has given them up. */
@@ -254,10 +273,16 @@ final class Session {
             }
             expire("the client is closed");
         }
+        endInCell();
+    }
+
+    void endInCell() throws InterruptedException {
         try {
             replicas.call(own(new Request("DELETE", "session")), Threads.now() + 2 * Replicas.ATTEMPT);
         } catch (BramahException failure) {
-            Threads.LOG.log(Level.WARNING, "the lease of session " + id + " must run out: " + failure.getMessage());
+            if (!failure.is("session_expired")) {
+                Threads.LOG.log(Level.WARNING, "the lease of session " + id + " must run out: " + failure.getMessage());
+            }
         }
     }
 }

@@ -5,6 +5,7 @@ import java.util.Optional;
 
 /** Keeps a session open, and replaces it when it expires. */
 final class Sessions {
+    private final Signal changed = new Signal(this);
     private final Thread keeper;
     private Session current;
     private BramahException problem = new BramahException("unavailable", "no replica has answered yet", false);
@@ -31,9 +32,9 @@ final class Sessions {
                 Threads.LOG.log(Level.WARNING, "cannot open a session: " + failure.getMessage());
                 synchronized (this) {
                     problem = failure;
-                    notifyAll();
-                    wait(failure.isTemporary() ? 250 : 2000);
+                    changed.wake();
                 }
+                changed.await(this::isClosed, Threads.now() + (failure.isTemporary() ? 250 : 2000));
             }
         }
     }
@@ -41,7 +42,7 @@ final class Sessions {
     private synchronized boolean publish(Session session) {
         current = session;
         problem = new BramahException("unavailable", "the last one has expired", false);
-        notifyAll();
+        changed.wake();
         return ending == null;
     }
 
@@ -57,8 +58,12 @@ final class Sessions {
         return Optional.ofNullable(current).filter(session -> !session.hasEnded());
     }
 
-    synchronized Session await(double deadline) throws InterruptedException {
-        Threads.await(this, () -> isClosed() || current().isPresent() || !problem.isTemporary(), deadline);
+    Session await(double deadline) throws InterruptedException {
+        changed.await(() -> isClosed() || current().isPresent() || !problem.isTemporary(), deadline);
+        return currentOrFailure();
+    }
+
+    private synchronized Session currentOrFailure() {
         if (isClosed()) {
             throw BramahException.closed();
         }
@@ -78,7 +83,7 @@ final class Sessions {
                 }
                 keeper.interrupt();
             });
-            notifyAll();
+            changed.wake();
         }
         return ending;
     }

@@ -23,7 +23,7 @@ final class Threads {
         return (long) Math.max(1, Math.ceil(deadline - now()));
     }
 
-    /** Waits on a monitor that the caller holds, and returns the condition. */
+    /** Waits on a monitor that the caller holds, and returns the condition. The application's threads use a {@link Signal}. */
     static boolean await(Object monitor, BooleanSupplier condition, double deadline) throws InterruptedException {
         while (!condition.getAsBoolean() && now() < deadline) {
             monitor.wait(left(deadline));
@@ -41,9 +41,14 @@ final class Threads {
     }
 
     static Thread start(String name, Job job) {
-        var thread = new Thread(() -> run(job), "bramah-" + name);
-        thread.setDaemon(true);
+        Thread thread = daemon(name, () -> run(job));
         thread.start();
+        return thread;
+    }
+
+    static Thread daemon(String name, Runnable job) {
+        var thread = new Thread(job, "bramah-" + name);
+        thread.setDaemon(true);
         return thread;
     }
 
@@ -58,12 +63,18 @@ final class Threads {
 
     /** Repeats a job that is interrupted, and keeps the interrupt for the caller. */
     static void uninterruptibly(Job job) {
+        boolean wasInterrupted = false;
         try {
-            job.run();
-        } catch (InterruptedException postponed) {
-            try {
-                uninterruptibly(job);
-            } finally {
+            while (true) {
+                try {
+                    job.run();
+                    return;
+                } catch (InterruptedException postponed) {
+                    wasInterrupted = true;
+                }
+            }
+        } finally {
+            if (wasInterrupted) {
                 Thread.currentThread().interrupt();
             }
         }

@@ -23,6 +23,8 @@ public final class Watch implements AutoCloseable {
     private final String path;
     private final Thread reader;
     private volatile boolean isClosed;
+    /** Why the latest attempt has failed, such as a limit of the replica. */
+    private volatile String problem = "the cell has not answered in time";
 
     Watch(Client client, String path, boolean subtree, Runnable atStart, Consumer<Event> listener) {
         this.client = client;
@@ -32,7 +34,10 @@ public final class Watch implements AutoCloseable {
         reader = Threads.start("watch", () -> read(request, atStart, listener));
         try {
             started.get(Threads.left(client.deadline()), TimeUnit.MILLISECONDS);
-        } catch (ExecutionException | TimeoutException | InterruptedException error) {
+        } catch (TimeoutException late) {
+            close();
+            throw new BramahException("unavailable", "cannot watch " + path + ": " + problem, false);
+        } catch (ExecutionException | InterruptedException error) {
             close();
             throw error instanceof InterruptedException ? BramahException.interrupted(false) : Replicas.failure(error);
         }
@@ -62,6 +67,7 @@ public final class Watch implements AutoCloseable {
                     failures = 0;
                 }
             } catch (BramahException failure) {
+                problem = failure.getMessage();
                 if (!failure.isTemporary() && !started.completeExceptionally(failure) && isOpen()) {
                     Threads.LOG.log(Level.WARNING, "the watch on " + path + " is held up: " + failure.getMessage());
                     Thread.sleep(LONGEST_SILENCE);
@@ -76,7 +82,7 @@ public final class Watch implements AutoCloseable {
         return value -> {
             try {
                 listener.accept(value);
-            } catch (RuntimeException error) {
+            } catch (Throwable error) {
                 Threads.LOG.log(Level.ERROR, "the listener of a watch has failed", error);
             }
         };

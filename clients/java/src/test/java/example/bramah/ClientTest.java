@@ -2,6 +2,7 @@ package example.bramah;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.nio.file.Files;
@@ -12,6 +13,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 
 class ClientTest extends WithCell {
@@ -55,9 +57,9 @@ class ClientTest extends WithCell {
                     new CountDownLatch(1).await();
                 }));
         Sequencer first = terms.take();
-        cell.run("session end " + client.session());
+        cell.run("session", "end", Long.toString(client.session()));
         assertTrue(terms.take().compareTo(first) > 0);
-        TestCell.until(() -> other.instances("web"), Map.of("one", instance)::equals);
+        Waiting.until(() -> other.instances("web"), Map.of("one", instance)::equals);
         other.set("/config", "new");
         assertEquals("new", seen.take());
         client.close();
@@ -68,11 +70,46 @@ class ClientTest extends WithCell {
     }
 
     @Test
+    void aListingHasAllPages() {
+        List<String> names =
+                IntStream.range(1000, 2050).mapToObj(it -> "ä &" + it).toList();
+        for (int from = 0; from < names.size(); from += 50) {
+            Transaction files = client.transaction();
+            names.subList(from, from + 50).forEach(name -> files.set("/d/" + name, ""));
+            files.commit();
+        }
+        assertEquals(names, client.list("/d"));
+        assertTrue(client.list("/").contains("d"));
+        assertEquals(List.of(), client.list("/missing"));
+    }
+
+    @Test
+    void aWatchOutlivesAnErrorOfItsListenerAndSaysWhyItCannotStart() throws Exception {
+        var seen = new LinkedBlockingQueue<String>();
+        client.watch("/", event -> {
+            seen.add(event.path());
+            throw new AssertionError("planted");
+        });
+        other.set("/a", "");
+        other.set("/b", "");
+        Waiting.until(seen::take, "/b"::equals);
+        try (Client stranger =
+                cell.builder().expectCell("prod").timeout(Duration.ofSeconds(1)).build()) {
+            Waiting.until(
+                    () -> assertThrows(BramahException.class, () -> stranger.watch("/", event -> {}))
+                            .getMessage(),
+                    it -> it.contains("prod"));
+        }
+    }
+
+    @Test
     void theTokenAndTheNameOfTheCellAreChecked() throws Exception {
         Path token = Files.writeString(
-                folder.resolve("token"), "\uFEFF" + cell.run("token create alice --key-file token.key") + "\r\n");
+                folder.resolve("token"),
+                "\uFEFF" + cell.run("token", "create", "alice", "--key-file", "token.key") + "\r\n");
         try (Client alice = cell.builder().tokenFile(token).connect()) {
-            assertTrue(cell.run("session show " + alice.session()).contains("alice"));
+            assertTrue(
+                    cell.run("session", "show", Long.toString(alice.session())).contains("alice"));
         }
         assertEquals("unauthenticated", codeOf(cell.builder().token("wrong")::connect));
         assertEquals("unavailable", codeOf(cell.builder().expectCell("prod").timeout(Duration.ofSeconds(1))::connect));

@@ -83,7 +83,7 @@ final class Driver {
             case "observe" ->
                 reply.put(
                         "term",
-                        TestCell.until(
+                        Waiting.until(
                                         client.election(path)::leader,
                                         it -> it.isPresent() && it.get().value().equals(value))
                                 .get()
@@ -94,7 +94,7 @@ final class Driver {
             case "instances" ->
                 reply.put(
                         "instances",
-                        TestCell.until(
+                        Waiting.until(
                                         () -> client.instances(service),
                                         it -> it.size() == request.get("count").number())
                                 .entrySet()
@@ -136,7 +136,7 @@ final class Driver {
     private List<Long> increment(String path, int workers, long each) throws Exception {
         Callable<List<Long>> worker = () ->
                 Stream.generate(() -> client.increment(path, 1)).limit(each).toList();
-        return TestCell.together(workers, worker).stream().flatMap(List::stream).toList();
+        return Waiting.together(workers, worker).stream().flatMap(List::stream).toList();
     }
 
     private List<Object> eventsUntil(String last) throws InterruptedException {

@@ -21,7 +21,7 @@ abstract class WithCell {
 
     @BeforeEach
     void start() throws Exception {
-        cell = new TestCell(folder);
+        cell = TestCell.start();
         client = cell.builder().connect();
         other = cell.builder().connect();
     }
@@ -52,7 +52,7 @@ abstract class WithCell {
     }
 
     void untilWaiters(long count) throws Exception {
-        TestCell.until(
+        Waiting.until(
                 () -> Replicas.json(other.call(new Request("GET", "locks/"))).get("locks").items().stream()
                         .mapToLong(it -> it.get("waiter_count").number())
                         .sum(),

@@ -1,7 +1,9 @@
 package example.bramah.shedlock;
 
 import example.bramah.Client;
+import example.bramah.Contents;
 import example.bramah.Hold;
+import example.bramah.NodeName;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Optional;
@@ -11,73 +13,66 @@ import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
 
 /**
- * Locks for ShedLock. A lock lasts as long as its task and its process, so {@code lockAtMostFor} has no effect. The
- * lock's file has the end of {@code lockAtLeastFor}, which therefore also holds after a crash.
+ * Locks for ShedLock. Once a task has started, nobody else starts it before it ends or {@code lockAtMostFor} is over, even
+ * if its process pauses or crashes. Like ShedLock, this assumes that the clocks of the machines agree.
+ *
+ * <p>A task's file has the time before which nobody may start it. A run also holds the lock of that file, which goes on
+ * excluding others after that time, unless you ask for {@link #withTakeOver}.
  */
 public final class BramahLockProvider implements ExtensibleLockProvider {
     private final Client client;
     private final String directory;
+    private final boolean allowsTakeOver;
 
-    /** The lock for a task is the file {@code directory/name}, with {@code %25} for a percent sign and {@code %2F} for a slash. */
+    /** The lock for a task is the file in this directory that has its {@link NodeName}. */
     public BramahLockProvider(Client client, String directory) {
+        this(client, directory, false);
+    }
+
+    private BramahLockProvider(Client client, String directory, boolean allowsTakeOver) {
         this.client = client;
         this.directory = directory.endsWith("/") ? directory : directory + "/";
+        this.allowsTakeOver = allowsTakeOver;
+    }
+
+    /** Returns a provider whose tasks others may start again after {@code lockAtMostFor}, even while they still run. */
+    public BramahLockProvider withTakeOver() {
+        return new BramahLockProvider(client, directory, true);
     }
 
     @Override
     public Optional<SimpleLock> lock(LockConfiguration task) {
-        String path = directory + task.getName().replace("%", "%25").replace("/", "%2F");
+        String path = directory + NodeName.of(task.getName());
+        // A client that is not due must not hold the lock, because another would take that for a run.
+        if (!client.get(path).map(BramahLockProvider::isDue).orElse(true)) {
+            return Optional.empty();
+        }
         try {
-            // A client that is not due must not hold the lock, because another would take that for a run.
-            Optional<Hold> hold = isDue(path) ? client.lock(path).tryAcquire(Duration.ZERO) : Optional.empty();
-            return hold.filter(it -> start(path, it, task)).map(it -> new Running(path, it));
+            return client.lock(path).tryAcquire(Duration.ZERO).flatMap(hold -> start(path, hold, task));
         } catch (InterruptedException stopped) {
             Thread.currentThread().interrupt();
             return Optional.empty();
         }
     }
 
-    private boolean isDue(String path) {
-        String until = client.get(path).map(it -> it.text().strip()).orElse("");
+    private static boolean isDue(Contents file) {
+        String until = file.text().strip();
         return until.isEmpty() || !Instant.parse(until).isAfter(ClockProvider.now());
     }
 
-    private boolean start(String path, Hold hold, LockConfiguration task) {
+    private Optional<SimpleLock> start(String path, Hold hold, LockConfiguration task) {
         boolean started = false;
+        var run = new Run(client, path, hold, task);
         try {
-            started = isDue(path) && reserve(path, hold, task.getLockAtLeastUntil());
-            return started;
+            started = client.get(path)
+                    .filter(BramahLockProvider::isDue)
+                    .map(run::reserve)
+                    .orElse(false);
+            return started ? Optional.of(run) : Optional.empty();
         } finally {
-            if (!started) {
-                hold.close();
+            if (!started || allowsTakeOver) {
+                run.releaseLock();
             }
-        }
-    }
-
-    private boolean reserve(String path, Hold hold, Instant until) {
-        return client.transaction()
-                .ifHeld(hold.sequencer())
-                .set(path, until.toString())
-                .commit();
-    }
-
-    private final class Running implements SimpleLock {
-        private final String path;
-        private final Hold hold;
-
-        Running(String path, Hold hold) {
-            this.path = path;
-            this.hold = hold;
-        }
-
-        @Override
-        public void unlock() {
-            hold.close();
-        }
-
-        @Override
-        public Optional<SimpleLock> extend(Duration atMost, Duration atLeast) {
-            return reserve(path, hold, ClockProvider.now().plus(atLeast)) ? Optional.of(this) : Optional.empty();
         }
     }
 }

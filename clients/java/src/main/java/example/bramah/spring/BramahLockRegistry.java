@@ -2,6 +2,7 @@ package example.bramah.spring;
 
 import example.bramah.Client;
 import example.bramah.DistributedLock;
+import example.bramah.NodeName;
 import org.springframework.integration.support.locks.LockRegistry;
 
 /** Locks for Spring Integration, and so for its {@code LockRegistryLeaderInitiator}. They leave no nodes behind. */
@@ -9,7 +10,7 @@ public final class BramahLockRegistry implements LockRegistry {
     private final Client client;
     private final String directory;
 
-    /** The lock for a key is the node {@code directory/key}, with {@code %25} for a percent sign and {@code %2F} for a slash. */
+    /** The lock for a key is the node in this directory that has its {@link NodeName}. */
     public BramahLockRegistry(Client client, String directory) {
         this.client = client;
         this.directory = directory.endsWith("/") ? directory : directory + "/";
@@ -17,7 +18,6 @@ public final class BramahLockRegistry implements LockRegistry {
 
     @Override
     public DistributedLock obtain(Object key) {
-        return client.lock(directory + key.toString().replace("%", "%25").replace("/", "%2F"))
-                .ephemeral();
+        return client.lock(directory + NodeName.of(key.toString())).ephemeral();
     }
 }

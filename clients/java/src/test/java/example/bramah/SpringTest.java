@@ -3,23 +3,18 @@ package example.bramah;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import example.bramah.shedlock.BramahLockProvider;
 import example.bramah.spring.BramahLockRegistry;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
-import java.util.Optional;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.function.Consumer;
-import net.javacrumbs.shedlock.core.ClockProvider;
-import net.javacrumbs.shedlock.core.LockConfiguration;
-import net.javacrumbs.shedlock.core.SimpleLock;
 import org.junit.jupiter.api.Test;
 import org.springframework.integration.leader.Context;
 import org.springframework.integration.leader.DefaultCandidate;
 import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
 
-class AdaptersTest extends WithCell {
+class SpringTest extends WithCell {
     static LockRegistryLeaderInitiator campaign(Client client, Consumer<String> report) {
         var initiator =
                 new LockRegistryLeaderInitiator(new BramahLockRegistry(client, "/spring"), new DefaultCandidate() {
@@ -49,7 +44,7 @@ class AdaptersTest extends WithCell {
     @Test
     void springsLeaderStepsDownAfterAPauseAndLeadsAgainLater() throws Exception {
         Process paused = new ProcessBuilder(
-                        "java", "-cp", System.getProperty("java.class.path"), Candidate.class.getName(), cell.address)
+                        "java", "-cp", System.getProperty("java.class.path"), Candidate.class.getName(), cell.address())
                 .redirectError(ProcessBuilder.Redirect.DISCARD)
                 .start();
         try (var reports = paused.inputReader()) {
@@ -78,21 +73,13 @@ class AdaptersTest extends WithCell {
                         .waitFor());
     }
 
-    private static Optional<SimpleLock> schedule(Client client, Duration atLeast) throws Exception {
-        return answered(() -> new BramahLockProvider(client, "/tasks")
-                .lock(new LockConfiguration(ClockProvider.now(), "report", atLeast, atLeast)));
-    }
-
     @Test
-    void shedLocksTaskRunsAloneAndItsMinimumOutlastsItsClient() throws Exception {
-        SimpleLock running = TestCell.until(() -> schedule(other, Duration.ZERO), Optional::isPresent)
-                .get();
-        assertTrue(schedule(client, Duration.ZERO).isEmpty());
-        running.unlock();
-        TestCell.until(() -> schedule(client, Duration.ofHours(1)), Optional::isPresent)
-                .get()
-                .unlock();
-        client.close();
-        assertTrue(schedule(other, Duration.ZERO).isEmpty());
+    void everyKeyHasALockOfItsOwn() {
+        var registry = new BramahLockRegistry(client, "/spring");
+        List<String> keys = List.of("", ".", "..", "a\tb", "ü".repeat(128), "/".repeat(86), "a/b%", "x".repeat(255));
+        keys.forEach(key -> registry.obtain(key).lock());
+        assertEquals(keys.size(), client.list("/spring").size());
+        assertTrue(client.list("/spring").containsAll(List.of("a%2Fb%25", "x".repeat(255))));
+        keys.forEach(key -> registry.obtain(key).unlock());
     }
 }
