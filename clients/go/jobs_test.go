@@ -3,6 +3,7 @@ package bramah_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -44,6 +45,7 @@ func TestAFailedJobIsNotRepeatedInItsPeriod(t *testing.T) {
 	job := func(context.Context, bramah.Sequencer) error { return failure }
 	Is(t, Err(client.OncePer(ctx, dir+"/job", century, job)), failure)
 	Equal(t, Must(client.OncePer(ctx, dir+"/job", century, job)), false)
+	Equal(t, strings.Contains(string(Must(client.Get(ctx, dir+"/job.last-run")).Contents), `result: failed: "failure"`), true)
 	Must(client.Set(ctx, dir+"/job", []byte("started 99999999999999")))
 	Says(t, Err(client.OncePer(ctx, dir+"/job", century, job)), "in the future")
 }
@@ -73,6 +75,40 @@ func TestWorkersFinishEachItemOnceAfterAFailedAttempt(t *testing.T) {
 		Equal(t, finished[i].Load(), 1)
 	}
 	Equal(t, len(Must(client.List(ctx, dir+"/q/items"))), 0)
+}
+
+func TestADelayedItemHoldsUpNoOtherAndAStopIsNoAttempt(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	queue := client.WorkQueue(dir + "/q")
+	Must(queue.Put(ctx, []byte("bad")))
+	Must(queue.Put(ctx, []byte("long")))
+	queue.RetryDelay = time.Hour
+	failure := errors.New("failure")
+	Is(t, Must(queue.Take(ctx)).Do(ctx, func(context.Context) error { return failure }), failure)
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	Is(t, Must(queue.Take(ctx)).Do(running, func(context.Context) error { stop(); return failure }), failure)
+	OK(t, Must(queue.Take(ctx)).Requeue(ctx))
+	queue.RetryDelay = 50 * time.Millisecond
+	OK(t, Must(queue.Take(ctx)).GiveBack(ctx))
+	delivery := Must(queue.Take(ctx))
+	Equal(t, string(delivery.Contents), "long")
+	Equal(t, delivery.Attempt, 2)
+	OK(t, delivery.Ack(ctx))
+	Equal(t, len(Must(client.List(ctx, dir+"/q/delays"))), 1)
+}
+
+func TestAStrayFileOrADeletedItemStopsNoWorker(t *testing.T) {
+	ctx, client, dir := setUp(t)
+	queue := client.WorkQueue(dir + "/q")
+	Must(queue.Put(ctx, nil))
+	Must(client.Set(ctx, dir+"/q/items/-stray", nil))
+	OK(t, client.Mkdir(ctx, dir+"/q/items/-folder"))
+	delivery := Must(queue.Take(ctx))
+	OK(t, client.DeleteTree(ctx, dir+"/q/items"))
+	OK(t, delivery.Ack(ctx))
+	Equal(t, len(Must(client.List(ctx, dir+"/q/attempts"))), 0)
+	Equal(t, Must(client.Exists(ctx, dir+"/q/failed/-stray")), true)
 }
 
 func TestAFileCopyAnswersWithoutTheCell(t *testing.T) {

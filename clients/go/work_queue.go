@@ -3,17 +3,16 @@ package bramah
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
-	"slices"
+	"fmt"
+	"path"
 	"time"
 
-	"bramah.example/bramah/internal/pb"
 	"bramah.example/bramah/internal/session"
 )
 
 const (
-	candidates = 32     // Among how many of the oldest unclaimed items the workers spread out.
-	maxClaims  = 10_000 // The size of the largest page of a listing.
+	idleLines    = 2         // The first worker of each line watches. A dead process holds up only its own line.
+	longestDelay = time.Hour // A delay stops growing here.
 )
 
 // WorkQueue is a queue with acknowledgements, for producers and workers in any language. One worker at a time has an
@@ -24,6 +23,9 @@ type WorkQueue struct {
 	MaxAttempts int
 	// LockDelay is how long an item waits after this client's session has expired with it, up to a minute.
 	LockDelay time.Duration
+	// RetryDelay is how long an item waits after its first attempt has failed, while the workers go on with others.
+	// The time doubles with each attempt, up to an hour.
+	RetryDelay time.Duration
 
 	queue Queue
 }
@@ -43,7 +45,7 @@ func (q WorkQueue) Take(ctx context.Context) (*Delivery, error) {
 	c, path := q.queue.client, q.queue.path
 	for {
 		delivery, err := outlastOutage(ctx, c, path, func() (*Delivery, error) { return q.claimOrWait(ctx) })
-		if errors.Is(err, ErrLockHeld) && session.Sleep(ctx, time.Second) {
+		if isRefusal(err) && session.Sleep(ctx, time.Second) {
 			c.logger.WarnContext(ctx, "bramah: still waiting for an item", "path", path, "reason", err)
 		} else if delivery != nil || err != nil {
 			return delivery, wrap("take from", path, err)
@@ -53,71 +55,96 @@ func (q WorkQueue) Take(ctx context.Context) (*Delivery, error) {
 
 // TryTake is like Take, but returns false unless there is an item that no other worker has.
 func (q WorkQueue) TryTake(ctx context.Context) (*Delivery, bool, error) {
-	delivery, err := q.claimAny(ctx)
+	delivery, _, err := q.claimAny(ctx)
 	return delivery, delivery != nil, wrap("take from", q.queue.path, ignore(err, ErrLockHeld))
 }
 
 func (q WorkQueue) claimOrWait(ctx context.Context) (*Delivery, error) {
-	// A new watch for each round, because one look answers all earlier events.
-	watch, err := q.queue.client.startWatch(ctx, q.queue.path, Subtree(), WithKinds(EventCreated, EventDeleted))
+	if delivery, _, err := q.claimAny(ctx); delivery != nil || err != nil {
+		return delivery, err
+	}
+	c := q.queue.client
+	turn, err := c.Lock(ctx, fmt.Sprintf("%s/idle-%d", q.queue.path, c.Session().ID%idleLines))
+	switch {
+	case err == nil:
+		defer turn.handle.Discard()
+	case errors.Is(err, ErrQuotaExceeded), errors.Is(err, ErrPermissionDenied), errors.Is(err, ErrLost):
+		// The line only saves requests.
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	default:
+		return nil, err
+	}
+	watch, err := c.Watch(ctx, q.queue.path, Subtree(), WithKinds(EventCreated, EventDeleted))
 	if err != nil {
 		return nil, err
 	}
 	defer watch.Close()
-	delivery, err := q.claimAny(ctx)
-	if delivery == nil && err == nil {
-		_, err = watch.Next(ctx)
+	for {
+		delivery, nextDue, err := q.claimAny(ctx)
+		if delivery == nil && err == nil {
+			err = awaitFreeItem(ctx, watch, nextDue)
+		}
+		if delivery != nil || err != nil {
+			return delivery, err
+		}
 	}
-	return delivery, err
 }
 
-// claimAny fails with ErrLockHeld if an item is refused twice although nobody has claimed it, as when locks are withheld.
-func (q WorkQueue) claimAny(ctx context.Context) (*Delivery, error) {
-	for refused := map[string]bool{}; ; {
-		names, err := q.unclaimed(ctx)
-		if len(names) == 0 {
-			return nil, err
+// awaitFreeItem waits until an item may have become free, or until nextDue unless that is zero.
+func awaitFreeItem(ctx context.Context, watch *Watch, nextDue time.Time) error {
+	waiting := ctx
+	if !nextDue.IsZero() {
+		var cancel context.CancelFunc
+		waiting, cancel = context.WithDeadline(ctx, nextDue)
+		defer cancel()
+	}
+	finished := "" // The claim of a finished item frees nothing.
+	for {
+		event, err := watch.Next(waiting)
+		if waiting.Err() != nil {
+			return ctx.Err()
 		}
-		others := names[1:]
-		rand.Shuffle(len(others), func(a, b int) { others[a], others[b] = others[b], others[a] })
+		directory := path.Base(path.Dir(event.Path))
+		switch {
+		case event.Kind == EventDeleted && directory == "items":
+			finished = path.Base(event.Path)
+		case event.Kind == EventDeleted && path.Base(event.Path) == finished:
+		case event.Kind == EventCreated && directory != "items":
+		case event.Kind == EventDeleted && directory != "claims" && directory != "delays":
+		default:
+			return err
+		}
+	}
+}
+
+func isRefusal(err error) bool {
+	return errors.Is(err, ErrLockHeld) || errors.Is(err, ErrQuotaExceeded)
+}
+
+// claimAny lets an item be refused once, because another worker has claimed or finished it. The second refusal is an
+// error, as when locks are withheld. Without an item, it returns when the next delay ends.
+func (q WorkQueue) claimAny(ctx context.Context) (*Delivery, time.Time, error) {
+	for refused := map[string]bool{}; ; {
+		names, nextDue, err := q.candidates(ctx)
+		if len(names) == 0 {
+			return nil, nextDue, err
+		}
 		for _, name := range names {
 			delivery, err := q.claim(ctx, name)
-			if errors.Is(err, ErrLockHeld) && !refused[name] {
+			if isRefusal(err) && !refused[name] {
 				refused[name] = true
 			} else if delivery != nil || err != nil {
-				return delivery, err
+				return delivery, nextDue, err
 			}
 		}
 	}
 }
 
-func (q WorkQueue) unclaimed(ctx context.Context) ([]string, error) {
-	claimed, err := q.names(ctx, "claims", maxClaims)
-	if err != nil {
-		return nil, err
-	}
-	names, err := q.names(ctx, "items", len(claimed)+candidates)
-	return slices.DeleteFunc(names, func(name string) bool {
-		_, found := slices.BinarySearch(claimed, name)
-		return found
-	}), err
-}
-
-func (q WorkQueue) names(ctx context.Context, directory string, limit int) (names []string, err error) {
-	path := q.queue.path + "/" + directory
-	outcome, err := q.queue.client.do(ctx, "list", path, &pb.ReadDirectory{Path: path, Limit: uint32(limit)})
-	for _, entry := range outcome.GetDirectory().GetEntries() {
-		names = append(names, entry.Name)
-	}
-	return names, ignore(err, ErrNotFound)
-}
-
-// claim returns nothing if the item is gone, or was set aside.
+// claim returns nothing if the item is gone or delayed, or was set aside.
 func (q WorkQueue) claim(ctx context.Context, name string) (delivered *Delivery, err error) {
-	c, d := q.queue.client, &Delivery{queue: q.queue, name: name}
-	if d.Number, err = q.queue.numberOf(name); err != nil {
-		return nil, err
-	}
+	c := q.queue.client
+	d := &Delivery{queue: q.queue, name: name}
 	if d.claim, err = c.TryLock(ctx, d.node("claims"), WithEphemeralFile(), WithLockDelay(q.LockDelay)); err != nil {
 		return nil, err
 	}
@@ -126,6 +153,12 @@ func (q WorkQueue) claim(ctx context.Context, name string) (delivered *Delivery,
 			d.claim.handle.Discard()
 		}
 	}()
+	// Another worker may have failed with it since the listing.
+	if q.RetryDelay > 0 {
+		if due, err := q.endDelay(ctx, name); !due {
+			return nil, err
+		}
+	}
 	file, err := c.Get(ctx, d.node("items"))
 	if err != nil {
 		return nil, ignore(err, ErrNotFound)
@@ -134,16 +167,35 @@ func (q WorkQueue) claim(ctx context.Context, name string) (delivered *Delivery,
 	if !counted.Succeeded {
 		return nil, err
 	}
-	if d.Contents, d.Attempt = file.Contents, int(counted.Results[0].Value); d.Attempt <= max(q.MaxAttempts, 1) {
+	d.Contents = file.Contents
+	d.Attempt = int(counted.Results[0].Value)
+	d.delay = q.delayAfter(d.Attempt)
+	reason := "it has used up its attempts"
+	if d.Number, err = q.queue.numberOf(name); err != nil {
+		reason = "its name is not a number"
+	} else if d.Attempt <= max(q.MaxAttempts, 1) {
 		return d, nil
 	}
 	if err = d.remove(ctx, OpSet(d.node("failed"), d.Contents, WithParents())); err == nil {
-		c.logger.WarnContext(ctx, "bramah: an item was set aside, because it has used up its attempts", "path", d.node("failed"))
+		c.logger.WarnContext(ctx, "bramah: an item was set aside, because "+reason, "path", d.node("failed"))
 	}
 	return nil, ignore(err, ErrLost)
 }
 
-// Delivery is an item that a worker has. Always call [Delivery.Do], [Delivery.Ack] or [Delivery.GiveBack].
+// delayAfter is zero after the last attempt, so that the item is set aside at once.
+func (q WorkQueue) delayAfter(attempt int) time.Duration {
+	if attempt >= q.MaxAttempts || q.RetryDelay <= 0 {
+		return 0
+	}
+	delay := q.RetryDelay
+	for ; attempt > 1 && delay < longestDelay; attempt-- {
+		delay = min(2*delay, longestDelay)
+	}
+	return delay
+}
+
+// Delivery is an item that a worker has. Always call [Delivery.Do], [Delivery.Ack], [Delivery.GiveBack] or
+// [Delivery.Requeue].
 type Delivery struct {
 	Item
 	Attempt int // How often the item has been delivered, including this time.
@@ -151,6 +203,8 @@ type Delivery struct {
 	queue Queue
 	name  string
 	claim *Lock
+	delay time.Duration // How long the item waits if this attempt fails.
+	noted bool          // The delay or the refund was sent.
 }
 
 func (d *Delivery) node(directory string) string {
@@ -161,14 +215,22 @@ func (d *Delivery) node(directory string) string {
 func (d *Delivery) Sequencer() Sequencer { return d.claim.Sequencer() }
 
 // Do runs work as [Lock.Do] does. It acknowledges the item if work returns nil, and gives it back otherwise.
+// If work fails after ctx was cancelled or the client was closed, the worker is stopping, and the attempt does not count.
 func (d *Delivery) Do(ctx context.Context, work func(context.Context) error) error {
 	defer d.claim.handle.Discard()
-	return d.claim.Do(ctx, func(ctx context.Context) error {
-		if err := work(ctx); err != nil || d.claim.released.Load() {
-			return err
+	return d.claim.Do(ctx, func(working context.Context) error {
+		err := work(working)
+		switch {
+		case d.claim.released.Load():
+		case err == nil:
+			// Work that is done must not be repeated because the program is shutting down.
+			return d.Ack(context.WithoutCancel(working))
+		case ctx.Err() == context.Canceled || errors.Is(context.Cause(d.claim.Context()), ErrClosed):
+			d.refund(context.WithoutCancel(ctx))
+		default:
+			d.postpone(context.WithoutCancel(ctx))
 		}
-		// Work that is done must not be repeated because the program is shutting down.
-		return d.Ack(context.WithoutCancel(ctx))
+		return err
 	})
 }
 
@@ -180,14 +242,53 @@ func (d *Delivery) Ack(ctx context.Context) error {
 	return wrap("acknowledge", d.node("items"), err)
 }
 
-// GiveBack lets the item be delivered again at once. After Ack, it does nothing.
-func (d *Delivery) GiveBack(ctx context.Context) error { return d.claim.Unlock(ctx) }
+// GiveBack lets the item be delivered again after the queue's RetryDelay. After Ack, it does nothing.
+func (d *Delivery) GiveBack(ctx context.Context) error {
+	d.postpone(context.WithoutCancel(ctx))
+	return d.claim.Unlock(ctx)
+}
 
-func (d *Delivery) remove(ctx context.Context, also ...Op) error {
-	removal := d.queue.client.Txn().If(Held(d.Sequencer())).Then(OpDelete(d.node("items")), OpDelete(d.node("attempts")))
-	result, err := removal.Then(also...).Commit(ctx)
+// Requeue lets the item be delivered again at once, and does not count this attempt. Call it when the worker stops.
+func (d *Delivery) Requeue(ctx context.Context) error {
+	d.refund(context.WithoutCancel(ctx))
+	return d.claim.Unlock(ctx)
+}
+
+func (d *Delivery) refund(ctx context.Context) { d.note(ctx, OpAdd(d.node("attempts"), -1)) }
+
+func (d *Delivery) postpone(ctx context.Context) {
+	if d.delay > 0 {
+		d.note(ctx, OpSet(fmt.Sprintf("%s-%d", d.node("delays"), time.Now().Add(d.delay).UnixMilli()), nil, WithParents()))
+	}
+}
+
+// note records how the item returns. It returns in any case, so a failure is only logged.
+func (d *Delivery) note(ctx context.Context, op Op) {
+	if d.claim.released.Load() || d.noted {
+		return
+	}
+	d.noted = true
+	if _, err := d.whileHeld().If(Exists(d.node("items")), Exists(d.node("attempts"))).Then(op).Commit(ctx); err != nil {
+		d.queue.client.logger.WarnContext(ctx, "bramah: an item may return without its delay, and this attempt may count",
+			"path", d.node("items"), "reason", err)
+	}
+}
+
+func (d *Delivery) whileHeld() Txn { return d.queue.client.Txn().If(Held(d.Sequencer())) }
+
+// remove writes a copy first, because only an item that exists has a reserve.
+func (d *Delivery) remove(ctx context.Context, copies ...Op) error {
+	result, err := d.whileHeld().Then(copies...).Then(OpDelete(d.node("items")), OpDelete(d.node("attempts"))).Commit(ctx)
 	if err == nil && !result.Succeeded {
 		return ErrLost
+	} else if !errors.Is(err, ErrNotFound) {
+		return err
 	}
-	return err
+	// An operator has deleted one of the two.
+	for _, node := range []string{d.node("items"), d.node("attempts")} {
+		if _, err := d.whileHeld().If(Exists(node)).Then(OpDelete(node)).Commit(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }

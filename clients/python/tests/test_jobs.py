@@ -146,3 +146,53 @@ def test_an_item_returns_after_an_exception_or_an_expiry(
     assert client.list(f"{path}/items") == []
     with pytest.raises(bramah.QueueEmpty):
         queue.take(timeout=0)
+
+
+def test_a_blocked_run_is_logged_and_the_end_is_recorded(
+    client: bramah.Client, path: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    run = client.once_per(path, CENTURY)
+    assert run
+    eventually(lambda: not client.once_per(path, 0.001) and "an earlier run still holds" in caplog.text)
+    with pytest.raises(KeyError), run:
+        raise KeyError("rate")
+    assert client.get(f"{path}.last-run").text.endswith("result: failed: KeyError('rate')\n")
+
+
+def test_a_delayed_item_holds_up_no_other_and_a_stop_is_no_attempt(
+    cell: Cell, client: bramah.Client, path: str
+) -> None:
+    queue = client.work_queue(path, retry_delay=3600)
+    queue.put("bad")
+    queue.put("long")
+    with pytest.raises(KeyError), queue.take():
+        raise KeyError
+    with pytest.raises(SystemExit), cell.connect() as stopping, stopping.work_queue(path).take():
+        raise SystemExit
+    queue.take(timeout=PATIENCE).requeue()
+    client.work_queue(path, retry_delay=0.05).take(timeout=PATIENCE).give_back()
+    with queue.take(timeout=PATIENCE) as delivery:
+        assert (delivery.item.text, delivery.attempt) == ("long", 2)
+    assert len(client.list(f"{path}/delays")) == 1
+
+
+def test_a_stray_file_or_a_deleted_item_stops_no_worker(client: bramah.Client, path: str) -> None:
+    queue = client.work_queue(path)
+    queue.put("mail")
+    client.set(f"{path}/items/-stray", "x")
+    client.mkdir(f"{path}/items/-folder")
+    with queue.take(timeout=PATIENCE):
+        client.delete_tree(f"{path}/items")
+    assert client.list(f"{path}/attempts") == []
+    assert client.get(f"{path}/failed/-stray").text == "x"
+
+
+def test_idle_workers_wait_in_line(client: bramah.Client, path: str, pool: ThreadPoolExecutor) -> None:
+    queue = client.work_queue(path)
+    workers = [pool.submit(queue.take, timeout=PATIENCE) for _ in range(3)]
+    eventually(lambda: waiters(client, f"{path}/idle-{client.session % 2}") == 2)
+    numbers = [queue.put("mail") for _ in workers]
+    deliveries = [worker.result(PATIENCE) for worker in workers]
+    assert sorted(it.item.number for it in deliveries) == numbers
+    for delivery in deliveries:
+        delivery.ack()

@@ -189,9 +189,10 @@ async fn recipes(client: &Client, parties: u64) -> Result<(), Error> {
     let hour = std::time::Duration::from_secs(3_600);
     if let Some(run) = client.lock("/jobs/report").parents().once_per(hour).await? {
         println!("reporting under {}", run.sequencer());
+        run.record_result("ok").await;
     }
 
-    let mails = client.work_queue("/outbox");
+    let mails = client.work_queue("/outbox").retry_delay(std::time::Duration::from_secs(10));
     mails.put("to Alice").await?;
     let delivery = mails.take().await?;
     println!("attempt {}: {}", delivery.attempt, String::from_utf8_lossy(&delivery.contents));

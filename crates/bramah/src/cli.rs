@@ -13,6 +13,7 @@ mod copy;
 mod installing;
 mod init;
 mod locks;
+mod queue;
 mod access;
 mod snapshot;
 mod members;
@@ -42,6 +43,7 @@ pub use log::*;
 pub use members::*;
 pub use mirrors::*;
 pub use proxy::*;
+pub use queue::*;
 pub use routes::*;
 pub use services::*;
 pub use shared::*;
@@ -141,6 +143,9 @@ pub enum Command {
     Lock(LockArgs),
     /// Take part in an election and run a command while leading, or show the leader
     Elect(ElectArgs),
+    /// Put items into a work queue, count them, or retry the failed ones
+    #[command(subcommand)]
+    Queue(QueueCommand),
     /// Print changes to a node, or run a command for each change
     Watch(WatchArgs),
     /// Register, look up, watch and health-check service instances

@@ -79,6 +79,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Rm(args) => block_on(command::tree::rm(&shared, args)),
         Command::Tree(args) => block_on(command::show_tree::run(&shared, args)),
         Command::Lock(args) => block_on(command::lock::run(&shared, args)),
+        Command::Queue(command) => block_on(command::queue::run(&shared, command)),
         Command::Elect(args) => block_on(command::elect::run(&shared, args)),
         Command::Watch(args) => block_on(command::watch::run(&shared, args)),
         Command::Txn(args) => block_on(command::txn::run(&shared, args)),

@@ -134,8 +134,8 @@ pub use node::{AclNames, Kind, Stat};
 #[cfg(feature = "recipes")]
 pub use recipes::{
     Barrier, CachedNode, Delivery, Elected, Election, Entered, EphemeralLock, EphemeralNode,
-    EphemeralNodeState, Item, Latch, Leadership, Observer, Permit, Queue, Semaphore, Tree, TreeCache,
-    TreeCacheRequest, TreeChange, TreeChanges, TreeState, WorkQueue,
+    EphemeralNodeState, Item, JobTurn, Latch, Leadership, Observer, Permit, Queue, Semaphore, Tree,
+    TreeCache, TreeCacheRequest, TreeChange, TreeChanges, TreeState, WorkQueue, WorkQueueStatus,
 };
 pub use session::events::{Leader, SessionEvent, SessionState};
 pub use session::lock_state::LostReason;

@@ -22,3 +22,5 @@ pub const EMBARGO_VERSION: u32 = 7;
 /// From this version on, tokens have generations, a change of ACLs raises Consul's indexes, and a directory that guards
 /// Consul's keys cannot be deleted.
 pub const ACCESS_VERSION: u32 = 8;
+/// From this version on, a work queue can be emptied at a quota and at the capacity.
+pub(crate) const QUEUE_RESERVE_VERSION: u32 = 8;

@@ -284,8 +284,9 @@ fn work_queue(me: &Participant<'_>) -> Result<()> {
     delivers(driver.success()?, "poison", 3)?;
     driver.call(json!({ "op": "give_back" }))?;
     within(PATIENCE, || {
-        let children = me.cell.get(&format!("nodes{path}"))?["children"].take();
-        expect("the nodes beside the claims", &children, ["last", "items", "attempts"].len())
+        let entries = me.cell.get(&format!("directories{path}"))?["entries"].take();
+        let has_claims = entries.as_array().into_iter().flatten().any(|entry| entry["name"] == "claims");
+        expect("whether a claim is left", &json!(has_claims), false)
     })?;
     put("last")?;
     delivers(driver.call(claim)?, "last", 1)?;

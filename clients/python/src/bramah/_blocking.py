@@ -187,6 +187,7 @@ class Delivery(Lock):
     attempt = _Property[int]()
     ack = _waits(aio.Delivery.ack)
     give_back = _waits(aio.Delivery.give_back)
+    requeue = _waits(aio.Delivery.requeue)
 
 
 class WorkQueue(_Wrapper):

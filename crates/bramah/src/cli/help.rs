@@ -10,7 +10,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         "Read and write data",
         &["get", "set", "ls", "tree", "stat", "mkdir", "rm", "cp", "counter", "txn", "watch"],
     ),
-    ("Coordinate and serve", &["lock", "elect", "run", "service", "route", "proxy", "agent"]),
+    ("Coordinate and serve", &["lock", "elect", "queue", "run", "service", "route", "proxy", "agent"]),
     ("Operate", &["status", "top", "ready", "member", "backup", "session", "quota"]),
     ("Secure", &["cert", "token", "acl"]),
     ("Work with etcd and other cells", &["etcd", "cell", "mount", "mirror"]),

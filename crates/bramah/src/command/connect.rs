@@ -26,6 +26,17 @@ pub async fn client(shared: &Shared) -> Result<Client, Failure> {
     }
 }
 
+/// Runs a command in a session of its own.
+pub(super) async fn with_client<T>(
+    shared: &Shared,
+    work: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let client = client(shared).await?;
+    let done = work(&client).await;
+    client.close().await;
+    done
+}
+
 /// Runs a command that needs no session, whose opening and end would be two log entries. A write is still executed only once.
 pub async fn one_call<T>(
     shared: &Shared,

@@ -3,7 +3,7 @@
 use std::io::{IsTerminal, stderr};
 use std::time::Duration;
 
-use bramah_client::{Client, Error, LockPage, LockParty, Sequencer};
+use bramah_client::{Client, Error, JobTurn, Lock, LockPage, LockParty, Sequencer};
 use serde_json::json;
 
 use super::connect::{client, client_for_lock};
@@ -71,7 +71,7 @@ async fn run_under_lock(
     };
     let acquire = async {
         let (lock, cleared) = match args.once_per {
-            Some(period) => (request.once_per(period).await?, None),
+            Some(period) => (lock_of_turn(name, request.turn_in(period).await?), None),
             None => {
                 let wait = explaining_wait(client, name, request.into_future());
                 let (lock, cleared) = checking_early(client, name, wait).await;
@@ -85,18 +85,42 @@ async fn run_under_lock(
         Ok::<_, Failure>(Some((lock, held)))
     };
     let Some((lock, _held)) = signals.unless_asked_to_end(acquire).await.ok_or_else(asked_to_end)?? else {
-        // cron would send this as a mail.
-        if stderr().is_terminal() {
-            eprintln!("not run: {name} has already started in this period, or is still running");
-        }
         return Ok(());
     };
     let client = &client.session_for(&lock.sequencer().path).await?;
     let lost = lost_or_in_jeopardy(client, || lock.status(), lock.lost());
     let ended = run_holding(client, args, name, lock.sequencer(), launch.take(), lost, signals).await;
+    if args.once_per.is_some() && lock.is_held() {
+        lock.record_result(&result_of(&ended)).await;
+    }
     // The end of the session releases the lock. Doing that first would be another log entry.
     client.clone().close().await;
     after(ended?, &format!("the lock {name}"))
+}
+
+/// Says why a periodic job does not run.
+fn lock_of_turn(name: &str, turn: JobTurn) -> Option<Lock> {
+    match turn {
+        JobTurn::Run(lock) => return Some(*lock),
+        JobTurn::Blocked(holder) => eprintln!(
+            "not run: {name} is due, but an earlier run still holds the lock: {}, for {}",
+            who(&holder),
+            since(holder.for_ms)
+        ),
+        // cron would send this as a mail.
+        _ if stderr().is_terminal() => eprintln!("not run: {name} has already started in this period"),
+        _ => {}
+    }
+    None
+}
+
+fn result_of(ended: &Result<Ended, Failure>) -> String {
+    match ended {
+        Ok(Ended::Done(status)) if status.success() => "ok".to_owned(),
+        Ok(Ended::Done(status)) => format!("failed: {status}"),
+        Ok(Ended::Stopped(why)) => format!("stopped: {why}"),
+        Err(failure) => format!("failed: {}", failure.message),
+    }
 }
 
 async fn run_under_permit(

@@ -27,6 +27,7 @@ pub mod txn;
 pub mod watch;
 pub mod lock;
 pub mod elect;
+pub mod queue;
 pub mod session;
 pub mod mirror;
 pub mod cells;

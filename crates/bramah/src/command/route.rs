@@ -8,7 +8,7 @@ use bramah_client::{Client, Error};
 use bramah_proxy::routes::{Backend, DIRECTORY, MAX_TEXT_BYTES, Table, TableError, from_stored, to_stored};
 use serde_json::{Value, json};
 
-use super::connect::client;
+use super::connect::with_client;
 use super::route_certificates;
 use crate::cli::{RouteCommand, Shared};
 use crate::input;
@@ -65,16 +65,6 @@ pub async fn run(shared: &Shared, command: RouteCommand) -> Result<(), Failure> 
         }
     };
     Printer { json: shared.is_json() }.answer(text, value)
-}
-
-async fn with_client<T>(
-    shared: &Shared,
-    work: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    let client = client(shared).await?;
-    let done = work(&client).await;
-    client.close().await;
-    done
 }
 
 /// A table, and the contents of its file in the cell.

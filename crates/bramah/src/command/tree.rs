@@ -76,7 +76,7 @@ fn warn_of_lists(path: &str, contents: &[u8]) {
     }
 }
 
-fn contents(args: &SetArgs) -> Result<Bytes, Failure> {
+pub(super) fn contents(args: &SetArgs) -> Result<Bytes, Failure> {
     match (&args.file, &args.value) {
         (Some(path), _) if path.as_os_str() != "-" => {
             let name = path.display().to_string();

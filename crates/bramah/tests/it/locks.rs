@@ -347,6 +347,10 @@ fn a_periodic_command_runs_once_even_if_it_fails_and_an_ephemeral_lock_leaves_no
     let cell = ProcessCell::start(1);
     let job = || cell.run(&["lock", "--once-per", "365d", "/jobs/report", "--", "sh", "-c", "exit 7"]);
     assert_eq!([job(), job()].map(|it| (it.status.code(), it.stderr.len())), [(Some(7), 0), (Some(0), 0)]);
+    crate::routes::assert_has(
+        &stdout(&cell.run(&["get", "/jobs/report.last-run"])),
+        &["started: 2", "host: ", "ended: 2", "result: failed: exit status: 7"],
+    );
     assert!(stderr(&cell.run(&["lock", "--once-per", "1M", "/jobs/bill", "--", "true"])).contains("monthly"));
     assert_eq!(stdout(&cell.run(&["lock", "--ephemeral", "/orders/7/pay", "--", "echo", "paid"])), "paid\n");
     assert_eq!(cell.run(&["stat", "/orders"]).status.code(), Some(1));
@@ -389,4 +393,34 @@ fn the_holder_of_a_lock_does_without_huge_pages_but_not_its_command() {
             && has("self", &of_command)
             && has(&holder.0.id().to_string(), "THP_enabled:\t0")
     );
+}
+
+#[test]
+fn a_run_that_an_earlier_one_blocks_is_reported() {
+    let cell = ProcessCell::start(1);
+    let addresses = cell.layout.addresses();
+    let job = ["--addresses", &addresses, "lock", "--once-per", "1ms", "/job", "--"];
+    let _hanging = Replica::spawn(crate::support::bramah(&job).args(["sleep", "600"]));
+    crate::support::until_success(|| cell.run(&["get", "/job.last-run"]));
+    crate::proxy::until(true, || {
+        let later = crate::support::run(&[&job[..], &["false"]].concat());
+        later.status.success() && stderr(&later).contains("an earlier run still holds the lock: bramah lock")
+    });
+}
+
+#[test]
+fn an_operator_puts_counts_and_retries_items() {
+    let cell = ProcessCell::start(1);
+    assert_eq!(cell.run(&["queue", "status", "/q"]).status.code(), Some(1));
+    cell.json(&["counter", "add", "/q/last", "7"]);
+    assert_eq!(cell.json(&["queue", "put", "/q", "mail"])["number"], 8);
+    for name in ["0000000000000000003", "stray"] {
+        cell.json(&["set", "--parents", &format!("/q/failed/{name}"), "x"]);
+    }
+    let status = || stdout(&cell.run(&["queue", "status", "/q"]));
+    assert!(stderr(&cell.run(&["queue", "retry", "/q", "3", "4"])).contains("no failed item 4"));
+    assert_eq!(status(), "1 ready, 0 in progress, 0 delayed, 2 failed\n");
+    assert_eq!(cell.json(&["queue", "retry", "/q", "3"])["retried"].to_string(), "[3]");
+    assert_eq!(cell.json(&["queue", "retry", "/q"])["retried"].to_string(), "[9]");
+    assert_eq!(status(), "3 ready, 0 in progress, 0 delayed, 0 failed\n");
 }

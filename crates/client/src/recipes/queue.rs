@@ -140,7 +140,7 @@ impl Queue {
 }
 
 /// The number of the item in this file.
-pub(super) fn number_of(path: &str) -> Result<u64, Error> {
+fn number_of(path: &str) -> Result<u64, Error> {
     let number = path.rsplit('/').next().and_then(|name| name.parse().ok());
     number.ok_or_else(|| Error::InvalidArgument { message: format!("{path} is not a queue item: delete it") })
 }

@@ -218,13 +218,14 @@ impl State {
 
     /// Makes new nodes begin with the generation of the root, if the rules say so. Only a new history changes that
     /// generation, and it moves it past all generations of earlier histories. Newer rules also keep the lock generations of
-    /// deleted nodes.
+    /// deleted nodes, and give work queues a reserve.
     pub(crate) fn follow_root_generation(&mut self) {
         let root = self.node(&Path::root()).filter(|_| self.version >= HISTORY_VERSION);
         self.tree.first_generation = root.map_or(1, |root| root.content_generation);
         if self.version >= LAPSE_VERSION {
             self.tree.deleted_lock_generation.get_or_insert(0);
         }
+        self.tree.has_queue_reserve = self.version >= crate::version::QUEUE_RESERVE_VERSION;
     }
 
     /// The number of nodes, including the root.

@@ -7,6 +7,7 @@ pub(crate) mod node;
 pub(crate) mod acl_text;
 pub(crate) mod acl_files;
 pub(crate) mod quota;
+mod queue_reserve;
 pub(crate) mod event;
 
 use std::ops::Bound;
@@ -64,6 +65,8 @@ pub(crate) struct Tree {
     pub(crate) first_generation: u64,
     /// The highest lock generation of a deleted node, at which new nodes begin. `None` before cell version 6.
     pub(crate) deleted_lock_generation: Option<u64>,
+    /// Whether full work queues have a reserve, as from cell version 8 on.
+    pub(crate) has_queue_reserve: bool,
     /// The number of nodes with ACL names.
     pub(crate) guarded: u64,
     /// The principals in the files in `/acl`.
@@ -81,6 +84,7 @@ impl Tree {
             instances: 1,
             first_generation: 1,
             deleted_lock_generation: None,
+            has_queue_reserve: false,
             guarded: 0,
             acls: AclFiles::default(),
         }
@@ -110,7 +114,12 @@ impl Tree {
         let mut usage = Usage::of(&kind);
         usage.nodes += missing.len() as u64;
         let claim = self.claims()(&path, properties.coordinates);
-        self.quotas.check(missing.first().unwrap_or(&path), claim, Usage::default(), usage)?;
+        let check =
+            |claim| self.quotas.check(missing.first().unwrap_or(&path), claim, Usage::default(), usage);
+        check(claim).or_else(|refusal| match queue_reserve::claim_of(&self.nodes, &path, &kind) {
+            Some(reserved) if self.has_queue_reserve => check(Some(reserved)),
+            _ => Err(refusal),
+        })?;
         for directory in missing {
             self.insert(
                 &parent,

@@ -27,6 +27,10 @@ const DISK: &str = "/ls/disk";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Claim {
     Data,
+    /// The counter of an item in a work queue. It is exempt from quotas, and leaves room to finish the items that have one.
+    FirstAttempt,
+    /// The other nodes for such an item, which are exempt from quotas too.
+    ItemInProgress,
     /// A node that is ephemeral, locked, created for a handle, or in the registry.
     Coordination,
     /// A file in `/acl`. It is also exempt from the quota of the root.
@@ -48,7 +52,8 @@ impl Claim {
     pub(crate) fn limit(self, capacity: u64) -> u64 {
         match self {
             Claim::Data => capacity,
-            Claim::Coordination => capacity.saturating_add(capacity / 100),
+            Claim::FirstAttempt => capacity.saturating_add(capacity / 300),
+            Claim::ItemInProgress | Claim::Coordination => capacity.saturating_add(capacity / 100),
             Claim::Access => capacity.saturating_add(capacity / 50),
             Claim::Revocation => u64::MAX,
         }
@@ -205,7 +210,7 @@ impl Quotas {
             let resource = claim.map(|_| Path::internal(if self.is_limited_by_disk { DISK } else { MEMORY }));
             return refuse(&resource.unwrap_or_else(Path::root), QuotaKind::Bytes, would_be, allowed);
         }
-        if self.table.is_empty() {
+        if self.table.is_empty() || matches!(claim, Some(Claim::FirstAttempt | Claim::ItemInProgress)) {
             return Ok(());
         }
         for directory in ancestors(path).filter(|it| !it.is_root() || claim < Some(Claim::Access)) {

@@ -135,3 +135,67 @@ async fn an_item_returns_until_it_is_acknowledged_or_set_aside() {
         assert_eq!(client.stat(directory).await.unwrap().children, 0);
     }
 }
+
+/// Guarantee L-16.
+#[tokio::test]
+async fn delayed_items_hold_up_no_other_even_at_a_quota() {
+    let replica = alone().await;
+    let client = connect(&replica).await;
+    let queue = client.work_queue("/q").retry_delay(Duration::from_secs(3_600));
+    try_join_all((0..41).map(|_| queue.put("mail"))).await.unwrap();
+    client.set_quota("/q", bramah_client::QuotaLimits { nodes: Some(43), bytes: Some(1) }).await.unwrap();
+    for _ in 0..20 {
+        drop(in_time(queue.take()).await.unwrap());
+        in_time(queue.take()).await.unwrap().give_back().await;
+    }
+    let hasty = queue.retry_delay(Duration::from_millis(50)).max_attempts(2);
+    for attempt in [1, 2] {
+        let delivery = in_time(hasty.take()).await.unwrap();
+        assert_eq!((delivery.number, delivery.attempt), (41, attempt));
+        delivery.give_back().await;
+    }
+    assert!(hasty.try_take().await.unwrap().is_none());
+    let status = hasty.status().await.unwrap();
+    assert_eq!((status.ready, status.failed), (0, 1));
+    assert_eq!(client.stat("/q/delays").await.unwrap().children, 40);
+}
+
+#[tokio::test]
+async fn a_clean_stop_is_no_attempt_and_an_operator_stops_no_worker() {
+    let replica = alone().await;
+    let client = connect(&replica).await;
+    let stopping = connect(&replica).await;
+    let queue = client.work_queue("/q");
+    queue.put("long").await.unwrap();
+    client.set("/q/items/-stray", "x").await.unwrap();
+    client.set("/q/items/-folder/x", "x").parents().await.unwrap();
+    in_time(queue.take()).await.unwrap().requeue().await;
+    let (began, has_begun) = oneshot::channel();
+    let own = stopping.work_queue("/q");
+    tokio::spawn(async move {
+        let delivery = own.take().await.unwrap();
+        began.send(()).unwrap();
+        delivery.claim().lost().await;
+    });
+    in_time(has_begun).await.unwrap();
+    stopping.close().await;
+    let delivery = in_time(queue.take()).await.unwrap();
+    assert_eq!(delivery.attempt, 1);
+    client.delete(format!("/q/items/{:019}", 1)).await.unwrap();
+    delivery.ack().await.unwrap();
+    assert_eq!(client.stat("/q/attempts").await.unwrap().children, 0);
+    assert_eq!(client.get("/q/failed/-stray").await.unwrap().contents, "x");
+}
+
+#[tokio::test]
+async fn idle_workers_wait_in_line_and_all_get_an_item() {
+    let replica = alone().await;
+    let client = connect(&replica).await;
+    let queue = client.work_queue("/q");
+    let producing = async {
+        until_waiters(&client, "/q", 9).await;
+        try_join_all((0..10).map(|_| queue.put("mail"))).await.unwrap()
+    };
+    let (taken, _) = tokio::join!(in_long_time(try_join_all((0..10).map(|_| queue.take()))), producing);
+    assert_eq!(taken.unwrap().iter().map(|it| it.number).sum::<u64>(), 55);
+}

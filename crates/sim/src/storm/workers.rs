@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Storm;
 use super::application::Application;
@@ -34,7 +34,8 @@ impl Record {
         if self.working.len() >= PERMITS || self.working.iter().any(|(other, _)| *other == number) {
             return Err(format!("the work on item {number} began beside {:?}", self.working));
         }
-        if self.acknowledged.contains(&number) || self.attempts.insert(number, attempt) >= Some(attempt) {
+        // An attempt that ends with its client does not count, so its number can come again.
+        if self.acknowledged.contains(&number) || self.attempts.insert(number, attempt) > Some(attempt) {
             return Err(format!("item {number} was delivered in attempt {attempt}, which was over"));
         }
         self.working.push((number, Instant::now() + WORK));
@@ -70,10 +71,14 @@ async fn redeploy(application: &Application, number: u64, record: &Arc<Mutex<Rec
 
 async fn work(application: &Application, client: &Client, record: &Mutex<Record>) -> Result<(), Error> {
     let directory = format!("/workers-{}", application.incarnation);
-    let queue = client.work_queue(format!("{directory}/queue"));
-    queue.put("item").await?;
+    let queue = client.work_queue(format!("{directory}/queue")).retry_delay(WORK);
+    // Workers are idle at times, so that they also wait in line.
+    if rand::random() {
+        queue.put("item").await?;
+    }
     let permit = client.semaphore(format!("{directory}/permits"), PERMITS)?.acquire().await?;
-    let Some(delivery) = queue.try_take().await? else { return Ok(()) };
+    let Ok(delivery) = timeout(3 * WORK, queue.take()).await else { return Ok(()) };
+    let delivery = delivery?;
     let has_time = client.session().is_some_and(|session| session.lease_left > 10 * WORK);
     if !(has_time && permit.status() == LockStatus::Held && delivery.claim().is_held()) {
         return Ok(());

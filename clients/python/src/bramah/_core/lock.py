@@ -70,6 +70,7 @@ class Acquisition(Resource):
         self._shared = shared
         self._handle: Handle | None = None
         self._last_status: LockStatus | None = None
+        self._is_writing_last = False
 
     @property
     def status(self) -> LockStatus:
@@ -198,11 +199,31 @@ class Acquisition(Resource):
             raise LockLost(f"the lock {self.sequencer} is no longer held: acquire it again")
         return outcome.txn
 
+    def note_exit(self, exception: object) -> None:
+        """Learns how the `with` block has ended. Any thread may call this."""
+
+    def last_write(self) -> pb.Operation | None:
+        """Returns what a recipe writes just before the release."""
+        return None
+
     def stop(self) -> None:
-        self._last_status = self._last_status or self._status_in_cell
-        self.close_handles()
+        if self._last_status is None:
+            self._last_status = self._status_in_cell
+            if self._last_status is not LockStatus.LOST and (write := self.last_write()):
+                self._is_writing_last = True
+                self._router.finish(self._close_after(write))
+        if not self._is_writing_last:
+            self.close_handles()
         self.end_work(UNTIL_STOP)
         self.disown()
+
+    async def _close_after(self, write: pb.Operation) -> None:
+        try:
+            await self._router.call(write)
+        except Error as error:
+            log.warning("cannot record how the work under %s has ended: %s", self.sequencer, error)
+        finally:
+            self.close_handles()
 
     def close_handles(self) -> None:
         if self._handle:

@@ -263,7 +263,8 @@ class Client:
 
         Run the job in the `with` block of the result. The start is recorded in the lock's file first, so a
         job that fails is not repeated within its period. Periods are counted from 1970 in UTC, by the clock
-        of this machine.
+        of this machine. A run that an earlier one blocks is logged. The file `PATH.last-run` tells people
+        where and when the job last ran, and how its block ended.
         """
         try:
             lock = await Lock(self._runtime, Run(self._router, path, period, lock_delay))._start("once_per")
@@ -289,12 +290,16 @@ class Client:
         """Returns the queue in the directory at `path`, which need not exist yet."""
         return Queue(self, path)
 
-    def work_queue(self, path: str, *, max_attempts: int = 5, lock_delay: float = 0) -> WorkQueue:
+    def work_queue(
+        self, path: str, *, max_attempts: int = 5, lock_delay: float = 0, retry_delay: float = 0
+    ) -> WorkQueue:
         """Returns the work queue in the directory at `path`, which need not exist yet.
 
         After `max_attempts` deliveries, the next worker moves an item to the queue's directory `failed`.
+        An item waits for `retry_delay` seconds after its first attempt has failed, while the workers go on
+        with others. The time doubles with each attempt, up to an hour.
         """
-        return WorkQueue(self, path, max_attempts, lock_delay)
+        return WorkQueue(self, path, max_attempts, lock_delay, retry_delay)
 
     @opens
     async def watch(

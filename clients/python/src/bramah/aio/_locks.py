@@ -185,6 +185,10 @@ class Lock(Managed):
             raise self._core.lost_error()
         return self
 
+    async def __aexit__(self, *exception: object) -> None:
+        self._core.note_exit(exception[1])
+        await super().__aexit__(*exception)
+
 
 async def _outwait(*tasks: "asyncio.Task[Any]") -> None:
     """Waits for the tasks, and puts off any cancellation until they are done."""

@@ -6,7 +6,7 @@ from .._core import queue
 from .._core.router import Router
 from .._core.runtime import Runtime
 from .._core.semaphore import MAX_PERMITS, Permit
-from .._core.work_queue import Claim
+from .._core.work_queue import Claim, Retries
 from .._options import check_seconds
 from .._values import Item, to_bytes
 from ..errors import Error, InvalidArgument
@@ -86,7 +86,8 @@ class Queue:
 class Delivery(Lock):
     """An item of a `WorkQueue`, and the `Lock` by which this worker has it.
 
-    Its `with` block acknowledges the item at the end, or gives it back after an exception.
+    Its `with` block acknowledges the item at the end, or gives it back after an exception. `SystemExit`,
+    `KeyboardInterrupt` and a cancellation mean that the worker stops, and do not count as an attempt.
     """
 
     _core: Claim
@@ -111,7 +112,12 @@ class Delivery(Lock):
             self._abandon()
 
     async def give_back(self, *, timeout: float | None = None) -> None:
-        """Lets the item be delivered again at once. It is the same as `release`."""
+        """Lets the item be delivered again after the queue's `retry_delay`. It is the same as `release`."""
+        await self.release(timeout=timeout)
+
+    async def requeue(self, *, timeout: float | None = None) -> None:
+        """Lets the item be delivered again at once, and does not count this attempt."""
+        self._core.counts_as_attempt = False
         await self.release(timeout=timeout)
 
     async def __aexit__(self, *exception: object) -> None:
@@ -126,12 +132,14 @@ class WorkQueue:
     One worker at a time has an item. Workers do not wait for each other, so the order is only roughly kept.
     """
 
-    def __init__(self, client: _Client, path: str, max_attempts: int, lock_delay: float) -> None:
+    def __init__(
+        self, client: _Client, path: str, max_attempts: int, lock_delay: float, retry_delay: float = 0
+    ) -> None:
         if max_attempts < 1:
             raise InvalidArgument(f"max_attempts is {max_attempts}; it must be at least 1")
         self._client = client
         self._path = path
-        self._max_attempts = max_attempts
+        self._retries = Retries(max_attempts, check_seconds("retry_delay", retry_delay, 0, 10**8))
         self._lock_delay = check_seconds("lock_delay", lock_delay, 0, 60)
 
     async def put(self, contents: bytes | str, *, timeout: float | None = None) -> int:
@@ -145,5 +153,5 @@ class WorkQueue:
         While time is left, it goes on through outages and expired sessions. An error or a cancellation loses
         no item, but may use up an attempt.
         """
-        core = Claim(self._client._router, self._path, timeout, self._max_attempts, self._lock_delay)
+        core = Claim(self._client._router, self._path, timeout, self._retries, self._lock_delay)
         return await Delivery(self._client._runtime, core)._start("take")

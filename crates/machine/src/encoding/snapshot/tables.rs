@@ -53,6 +53,7 @@ pub(super) fn read_tree(
         instances: counts.instances,
         first_generation: 1,
         deleted_lock_generation: None,
+        has_queue_reserve: false,
         guarded,
         acls,
     })
