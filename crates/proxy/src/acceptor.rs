@@ -131,9 +131,12 @@ impl Acceptor {
         }
     }
 
-    /// Accepts the connections that the kernel has already established. Closing a socket would reset them.
+    /// Accepts the connections that the kernel has already established. Closing a socket would reset them, unless it is
+    /// inherited, and so keeps them for the successor.
     async fn accept_backlog(&self, sockets: &[TcpListener], alive: &mpsc::Sender<()>) {
-        for (index, socket) in sockets.iter().enumerate() {
+        let options = &self.worker.shared.options;
+        let is_own = |index: usize| options.inherited_at(options.listeners[index].address()).is_none();
+        for (index, socket) in sockets.iter().enumerate().filter(|(index, _)| is_own(*index)) {
             for _ in 0..BACKLOG {
                 let waiting = poll_fn(|cx| match socket.poll_accept(cx) {
                     Poll::Ready(accepted) => Poll::Ready(accepted.ok()),

@@ -34,6 +34,11 @@ pub(crate) struct Entry {
     pub(crate) upstream: Option<SocketAddr>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) status: Option<u16>,
+    /// Why the proxy has failed or refused it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) user: Option<String>,
     /// What the client got, without headers.
     pub(crate) bytes: u64,
     pub(crate) complete: bool,
@@ -48,11 +53,14 @@ pub(crate) struct Request {
     host: String,
     path: String,
     protocol: String,
+    scheme: &'static str,
     user_agent: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    referer: String,
 }
 
 impl Request {
-    pub(crate) fn of(head: &http::request::Parts) -> Self {
+    pub(crate) fn of(head: &http::request::Parts, tls: bool) -> Self {
         let text =
             |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_TEXT_BYTES)]).into_owned();
         let header = |name| head.headers.get(name).map_or(&[][..], http::HeaderValue::as_bytes);
@@ -62,6 +70,8 @@ impl Request {
             path: text(head.uri.path_and_query().map_or("", |path| path.as_str()).as_bytes()),
             protocol: format!("{:?}", head.version),
             user_agent: text(header(http::header::USER_AGENT)),
+            referer: text(header(http::header::REFERER)),
+            scheme: if tls { "https" } else { "http" },
         }
     }
 }

@@ -93,13 +93,30 @@ pub(crate) struct Presented {
     pub(crate) file: Option<PathBuf>,
     /// Whether a proxy has ordered it.
     pub(crate) is_ordered: bool,
+    pub(crate) issuer: Issuer,
+}
+
+/// Where a certificate is from. A proxy prefers the later ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Issuer {
+    /// An authority that came later than another for this host, as in a trial.
+    Further,
+    First,
+    /// The proxy's own authority, or its operator.
+    Own,
 }
 
 impl Presented {
     pub(crate) fn read(files: &CertificateFiles) -> Result<Self, TlsError> {
         let resolver = server_config(files, None, &[])?.cert_resolver;
         let facts = Facts::of(&certificates(&files.certificates, "certificates")?[0]).unwrap_or_default();
-        Ok(Presented { resolver, facts, file: Some(files.certificates.clone()), is_ordered: false })
+        Ok(Presented {
+            resolver,
+            facts,
+            file: Some(files.certificates.clone()),
+            is_ordered: false,
+            issuer: Issuer::Own,
+        })
     }
 }
 
@@ -163,12 +180,14 @@ impl Certificates {
         self.files.load().all.first()?.file.clone()
     }
 
-    /// The certificate for a name: a valid one if possible, then one with that very name, then the one that expires last.
+    /// The certificate for a name: a valid one if possible, then by its issuer, then one with that very name, then
+    /// the one that expires last.
     pub(crate) fn choose(&self, name: &str, now: u64) -> Option<Arc<Presented>> {
         let (files, stored) = (self.files.load(), self.stored.load());
         let fitting = files.fitting(name).chain(stored.fitting(name));
-        let best =
-            fitting.max_by_key(|(it, is_exact)| (it.facts.not_after > now, *is_exact, it.facts.not_after));
+        let best = fitting.max_by_key(|(it, is_exact)| {
+            (it.facts.not_after > now, it.issuer, *is_exact, it.facts.not_after)
+        });
         best.map(|(presented, _)| Arc::clone(presented))
     }
 
@@ -202,7 +221,11 @@ impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let chosen =
             self.choose(hello.server_name().unwrap_or_default().trim_end_matches('.'), time_of_day());
-        chosen.or_else(|| self.files.load().all.first().cloned())?.resolver.resolve(hello)
+        // A client that names no host, such as a health check, does not care which one it gets.
+        let any = || self.stored.load().all.iter().max_by_key(|it| (it.issuer, it.facts.not_after)).cloned();
+        let default =
+            || self.files.load().all.first().cloned().or_else(|| hello.server_name().is_none().then(any)?);
+        chosen.or_else(default)?.resolver.resolve(hello)
     }
 }
 

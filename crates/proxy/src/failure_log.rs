@@ -19,9 +19,14 @@ pub(crate) struct FailureLog {
 impl FailureLog {
     /// Logs a failure and how many were left out since the previous line, or leaves it out.
     pub(crate) fn report(&self, now: Time, instance: Option<&str>, why: impl Display) {
+        self.report_in_route(now, "", instance, why);
+    }
+
+    pub(crate) fn report_in_route(&self, now: Time, route: &str, instance: Option<&str>, why: impl Display) {
         if let Some(left_out) = self.turn(now) {
             let instance = instance.unwrap_or("none");
-            tracing::warn!(instance, %why, left_out, "no instance answered a client");
+            let route = Some(route).filter(|name| !name.is_empty());
+            tracing::warn!(route, instance, %why, left_out, "no instance answered a client");
         }
     }
 

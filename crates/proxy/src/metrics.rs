@@ -12,6 +12,7 @@ pub(crate) struct Counts {
     pub(crate) connections: AtomicU64,
     pub(crate) connections_refused: AtomicU64,
     pub(crate) connections_overdue: AtomicU64,
+    pub(crate) handshakes_failed: AtomicU64,
     pub(crate) requests: AtomicU64,
     /// By class of status, from 1xx to 5xx.
     pub(crate) answers: [AtomicU64; 5],
@@ -107,6 +108,8 @@ pub struct Figures {
     pub connections_refused: u64,
     /// Connections closed because the client took too long to send a request or to read a response.
     pub connections_overdue: u64,
+    /// TLS handshakes of HTTP clients that failed, as for a name without a certificate.
+    pub handshakes_failed: u64,
     /// Requests, or connections in `tcp` mode, or flows in `udp` mode.
     pub requests: u64,
     /// Responses by status class, from 1xx to 5xx, including those that the proxy generated.
@@ -211,6 +214,7 @@ impl Figures {
             (&mut self.connections, &counts.connections),
             (&mut self.connections_refused, &counts.connections_refused),
             (&mut self.connections_overdue, &counts.connections_overdue),
+            (&mut self.handshakes_failed, &counts.handshakes_failed),
             (&mut self.requests, &counts.requests),
             (&mut self.refused, &counts.refused),
             (&mut self.over_limit, &counts.over_limit),
@@ -258,6 +262,7 @@ impl Figures {
                 "Client connections closed after a timeout",
                 self.connections_overdue,
             ),
+            ("handshakes_failed_total", Kind::Counter, "Failed TLS handshakes", self.handshakes_failed),
             ("requests_total", Kind::Counter, "Requests", self.requests),
             ("requests_refused_total", Kind::Counter, "Malformed requests", self.refused),
             (

@@ -1,8 +1,9 @@
 //! Further settings of a proxy.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bramah_routes::FailureStatuses;
 use ipnet::IpNet;
@@ -41,6 +42,26 @@ pub struct Options {
     pub proxy_protocol_from: Vec<IpNet>,
     /// The version of the PROXY protocol that the instances of TCP connections get.
     pub send_proxy_protocol: Option<ProxyProtocol>,
+    /// Sockets that listen already, such as those of systemd. Each must have the address of one of the listeners.
+    pub inherited_sockets: Vec<Arc<TcpListener>>,
+    /// How long a proxy that is told to stop goes on accepting connections, while it says that it is not ready.
+    pub shutdown_delay: Duration,
+    /// Whether a proxy that stops ends WebSockets and event streams after a second, unless another one shares its port.
+    pub end_streams_at_stop: bool,
+}
+
+impl Options {
+    pub(crate) fn inherited_at(&self, address: SocketAddr) -> Option<&TcpListener> {
+        self.inherited_sockets
+            .iter()
+            .map(|it| &**it)
+            .find(|it| it.local_addr().is_ok_and(|own| own == address))
+    }
+
+    /// The addresses that the proxy binds by itself.
+    pub(crate) fn own_addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        self.listeners.iter().map(Listener::address).filter(|address| self.inherited_at(*address).is_none())
+    }
 }
 
 /// An address that clients connect to.

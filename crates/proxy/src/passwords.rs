@@ -18,17 +18,37 @@ const WAIT_LIMIT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Busy;
 
-/// bcrypt is slow on purpose. So each correct password is hashed once, and wrong ones can occupy only one thread.
+/// bcrypt is slow on purpose. So each password is hashed once, and new ones can occupy only one thread.
 #[derive(Debug)]
 pub(crate) struct Passwords {
-    /// The digests of correct passwords together with their hashes.
-    verified: Mutex<HashSet<Vec<u8>>>,
+    verdicts: Arc<Mutex<Verdicts>>,
     hashing: Arc<Semaphore>,
+}
+
+/// Digests of credentials together with their hashes. The wrong ones are apart, so that they displace no correct one.
+#[derive(Debug, Default)]
+struct Verdicts {
+    correct: HashSet<Vec<u8>>,
+    wrong: HashSet<Vec<u8>>,
+}
+
+impl Verdicts {
+    fn on(&self, proof: &[u8]) -> Option<bool> {
+        if self.correct.contains(proof) { Some(true) } else { self.wrong.contains(proof).then_some(false) }
+    }
+
+    fn remember(&mut self, proof: Vec<u8>, is_correct: bool) {
+        let known = if is_correct { &mut self.correct } else { &mut self.wrong };
+        if known.len() >= MAX_REMEMBERED {
+            known.clear();
+        }
+        known.insert(proof);
+    }
 }
 
 impl Default for Passwords {
     fn default() -> Self {
-        Passwords { verified: Mutex::default(), hashing: Arc::new(Semaphore::new(1)) }
+        Passwords { verdicts: Arc::default(), hashing: Arc::new(Semaphore::new(1)) }
     }
 }
 
@@ -44,24 +64,29 @@ impl Passwords {
         let Some(hash) = hashes.get(&user).or_else(|| hashes.values().next()).cloned() else {
             return Ok(None);
         };
-        let proof = digest(&SHA256, &[hash.as_bytes(), &password].concat()).as_ref().to_vec();
-        let is_verified = || self.verified.lock().contains(&proof);
-        if !is_verified() {
-            let turn = tokio::time::timeout(WAIT_LIMIT, Arc::clone(&self.hashing).acquire_owned())
-                .await
-                .map_err(|_| Busy)?;
-            // A page sends many requests at once.
-            if !is_verified() {
-                let verifying = tokio::task::spawn_blocking(move || (bcrypt::verify(password, &hash), turn));
-                let Ok((Ok(true), _turn)) = verifying.await else { return Ok(None) };
-                let mut verified = self.verified.lock();
-                if verified.len() >= MAX_REMEMBERED {
-                    verified.clear();
-                }
-                verified.insert(proof.clone());
-            }
+        let proof =
+            digest(&SHA256, &[hash.as_bytes(), user.as_bytes(), b":", &password].concat()).as_ref().to_vec();
+        let is_correct = self.verify(proof, password, hash).await?;
+        Ok((is_correct && hashes.contains_key(&user)).then_some(user))
+    }
+
+    async fn verify(&self, proof: Vec<u8>, password: Vec<u8>, hash: String) -> Result<bool, Busy> {
+        if let Some(known) = self.verdicts.lock().on(&proof) {
+            return Ok(known);
         }
-        Ok(hashes.contains_key(&user).then_some(user))
+        let turn = tokio::time::timeout(WAIT_LIMIT, Arc::clone(&self.hashing).acquire_owned())
+            .await
+            .map_err(|_| Busy)?;
+        let verdicts = Arc::clone(&self.verdicts);
+        let verifying = tokio::task::spawn_blocking(move || {
+            // A page sends many requests at once.
+            let known = verdicts.lock().on(&proof);
+            let is_correct = known.unwrap_or_else(|| bcrypt::verify(password, &hash).unwrap_or(false));
+            verdicts.lock().remember(proof, is_correct);
+            drop(turn);
+            is_correct
+        });
+        Ok(verifying.await.unwrap_or(false))
     }
 }
 
@@ -71,4 +96,21 @@ fn credentials(header: &HeaderValue) -> Option<(String, Vec<u8>)> {
     let decoded = STANDARD.decode(encoded.trim()).ok()?;
     let colon = decoded.iter().position(|byte| *byte == b':')?;
     Some((str::from_utf8(&decoded[..colon]).ok()?.to_owned(), decoded[colon + 1..].to_vec()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_repeated_wrong_password_needs_no_turn() {
+        let hashes =
+            [("alice".to_owned(), "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW".to_owned())]
+                .into();
+        let wrong = HeaderValue::from_static("Basic YWxpY2U6d3Jvbmc=");
+        let passwords = Passwords::default();
+        assert_eq!(passwords.user(&hashes, Some(&wrong)).await.unwrap(), None);
+        let _occupied = passwords.hashing.acquire().await;
+        assert_eq!(passwords.user(&hashes, Some(&wrong)).await.unwrap(), None);
+    }
 }

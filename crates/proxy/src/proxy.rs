@@ -38,6 +38,11 @@ pub enum StartError {
         /// The reason.
         error: io::Error,
     },
+    /// No listener has the address of an inherited socket, whose clients would wait forever.
+    #[error(
+        "the proxy was passed a socket for {0}, but is not told to listen there; write the same address in both places"
+    )]
+    UnusedSocket(SocketAddr),
     /// The proxy cannot start a thread.
     #[error("cannot start a worker: {0}")]
     Worker(io::Error),
@@ -139,12 +144,18 @@ impl Proxy {
         if let Some(problem) = contradiction(&settings, &options, source) {
             return Err(StartError::Setting(problem));
         }
-        let shares_port = options.listeners.iter().any(|listener| match settings.mode {
-            Mode::Udp { .. } => std::net::UdpSocket::bind(listener.address()).is_err(),
-            Mode::Http | Mode::Tcp => acceptor::is_taken(listener.address()),
+        let mut inherited = options.inherited_sockets.iter().filter_map(|socket| socket.local_addr().ok());
+        if let Some(address) =
+            inherited.find(|address| options.listeners.iter().all(|it| it.address() != *address))
+        {
+            return Err(StartError::UnusedSocket(address));
+        }
+        let shares_port = options.own_addresses().any(|address| match settings.mode {
+            Mode::Udp { .. } => std::net::UdpSocket::bind(address).is_err(),
+            Mode::Http | Mode::Tcp => acceptor::is_taken(address),
         });
         let sockets: Vec<_> = (0..settings.workers)
-            .map(|_| Sockets::new(&mut options.listeners, settings.mode))
+            .map(|_| Sockets::new(&mut options, settings.mode))
             .collect::<Result<_, _>>()?;
         let admin = settings.admin.map(|address| listen_for_admin(address, shares_port)).transpose()?;
         let admin_address = match (&admin, settings.admin) {
@@ -239,12 +250,19 @@ impl Proxy {
     /// Stops the proxy gracefully: it accepts no new connections or requests, and finishes those in flight.
     /// After `limit`, it closes the remaining connections.
     pub async fn stop(mut self, limit: Duration) -> Stopped {
+        if !self.shared.options.shutdown_delay.is_zero() {
+            self.shared.stage.send_replace(Stage::Leaving);
+            tokio::time::sleep(self.shared.options.shutdown_delay).await;
+        }
         self.shared.stage.send_replace(Stage::Draining);
         let grace = LAST_REQUEST_WITHIN.min(limit / 2);
         // Nothing is ever sent: the channel ends when the last worker does.
         let mut drained = tokio::time::timeout(grace, self.all_ended.recv()).await.is_ok();
         if !drained {
             self.shared.stage.send_replace(Stage::Closing);
+            if self.shared.options.end_streams_at_stop {
+                tokio::spawn(end_streams(Arc::clone(&self.shared)));
+            }
             drained = tokio::time::timeout(limit - grace, self.all_ended.recv()).await.is_ok();
         }
         let connections = self.shared.connections.load(Relaxed);
@@ -266,6 +284,14 @@ impl Drop for Proxy {
     }
 }
 
+/// Ends what never finishes by itself, since a successor may wait for this proxy. Nobody waits while another one has the ports.
+async fn end_streams(shared: Arc<Shared>) {
+    while shared.stage() < Stage::Stopped && shared.options.own_addresses().any(acceptor::is_taken) {
+        tokio::time::sleep(MAINTAIN).await;
+    }
+    shared.streams_end.cancel();
+}
+
 /// What a worker listens on.
 enum Sockets {
     /// One for each listener.
@@ -278,10 +304,10 @@ enum Sockets {
 
 impl Sockets {
     /// Writes the ports that it has got into the listeners, so that the next worker gets the same ones.
-    fn new(listeners: &mut [Listener], mode: Mode) -> Result<Self, StartError> {
+    fn new(options: &mut Options, mode: Mode) -> Result<Self, StartError> {
         fn bind<S>(
             listener: &mut Listener,
-            listen: fn(SocketAddr) -> io::Result<S>,
+            listen: impl Fn(SocketAddr) -> io::Result<S>,
             bound: fn(&S) -> io::Result<SocketAddr>,
         ) -> Result<S, StartError> {
             let address = listener.address();
@@ -289,15 +315,21 @@ impl Sockets {
                 .and_then(|socket| bound(&socket).map(|bound| listener.move_to(bound)).map(|()| socket));
             socket.map_err(|error| StartError::Listen { address, error })
         }
-        if let (Mode::Udp { responses }, [only]) = (mode, &mut *listeners) {
+        if let (Mode::Udp { responses }, [only]) = (mode, &mut *options.listeners) {
             return Ok(Sockets::Datagrams {
                 socket: bind(only, udp::listen, std::net::UdpSocket::local_addr)?,
                 responses,
             });
         }
-        let sockets = listeners
+        let given = options.clone();
+        let listen = |address| match given.inherited_at(address) {
+            Some(socket) => socket.set_nonblocking(true).and_then(|()| socket.try_clone()),
+            None => acceptor::listen(address),
+        };
+        let sockets = options
+            .listeners
             .iter_mut()
-            .map(|listener| bind(listener, acceptor::listen, std::net::TcpListener::local_addr));
+            .map(|listener| bind(listener, listen, std::net::TcpListener::local_addr));
         sockets.collect::<Result<_, _>>().map(Sockets::Streams)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bramah_balance::RandomSource;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::access_log::AccessLog;
 use crate::metrics::Counts;
@@ -36,6 +37,8 @@ pub(crate) struct Shared {
     /// The port to which plain HTTP is redirected.
     pub(crate) https_port: Option<u16>,
     pub(crate) stage: watch::Sender<Stage>,
+    /// Cancelled when WebSockets and event streams are to end.
+    pub(crate) streams_end: CancellationToken,
 }
 
 impl Shared {
@@ -61,6 +64,7 @@ impl Shared {
             passwords: Passwords::default(),
             https_port,
             stage: watch::Sender::new(Stage::Serving),
+            streams_end: CancellationToken::new(),
             settings,
         })
     }

@@ -6,6 +6,8 @@ use tokio::sync::watch;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     Serving,
+    /// The proxy still serves, but says that it is not ready.
+    Leaving,
     /// The proxy accepts no more connections, and finishes what is under way. Clients may send another request on the
     /// connections that they have.
     Draining,

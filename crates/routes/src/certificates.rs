@@ -1,13 +1,17 @@
 //! The files in which the proxies of a table share certificates (`docs/formats.md`). Times are seconds since 1970, by the
 //! authority's clock.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
+
+use crate::table::Table;
 
 const GIVEN: &str = "@given";
 /// The longest time before its expiry at which a certificate is reported.
 const WARN_BEFORE: u64 = 14 * 24 * 3_600;
 
-/// The directory with the certificates of a table. The proxy that holds its lock orders them.
+/// The directory with the certificates of a table.
 pub fn certificates_of(table: &str) -> String {
     format!("/certificates/{table}")
 }
@@ -17,9 +21,26 @@ pub fn file_of_given(name: &str) -> String {
     format!("{name}{GIVEN}")
 }
 
-/// Whether the file with this name has a [`Record`]. The others are the lock and the accounts.
+/// The file for a host whose own file belongs to another authority. The dot hides it from proxies of 0.1.1, which would present
+/// any certificate that they find.
+pub fn file_of_further(host: &str, authority_hash: u64) -> String {
+    format!(".{host}@{authority_hash:016x}")
+}
+
+/// The host of a record, or the name under which it was given.
+pub fn name_in(file: &str) -> &str {
+    file.split_once('@').map_or(file, |(name, _)| name.trim_start_matches('.'))
+}
+
+/// The hosts of a table whose plain HTTP is redirected to HTTPS.
+pub fn secure_hosts(table: &Table) -> BTreeSet<&str> {
+    let routes = table.routes().iter().filter(|route| !route.allow_http);
+    routes.flat_map(|route| &route.hosts).map(String::as_str).filter(|host| !host.is_empty()).collect()
+}
+
+/// Whether the file with this name has a [`Record`]. The others are the locks and the accounts.
 pub fn is_record(name: &str) -> bool {
-    !name.starts_with('.')
+    !name.starts_with('.') || name.contains('@')
 }
 
 /// Whether a certificate should have been renewed by now: in the last sixth of its life, and in its last two weeks.
@@ -110,6 +131,9 @@ pub struct Setback {
     pub outages: u32,
     /// When the next attempt may begin.
     pub retry_at: u64,
+    /// The directory of the authority. Proxies of 0.1.1 do not write it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authority: Option<String>,
 }
 
 /// A record as users see it.
@@ -147,6 +171,13 @@ impl Record {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
+    /// The directory of the authority to which it belongs.
+    pub fn authority(&self) -> Option<&str> {
+        let ordered_at =
+            self.renewal.as_ref().map(|it| &*it.authority).or(self.order.as_ref().map(|it| &*it.authority));
+        ordered_at.or_else(|| self.setback.as_ref()?.authority.as_deref())
+    }
+
     /// A record that supersedes this one.
     #[must_use]
     pub fn replaced(&self, certificate: Option<Certificate>, now: u64) -> Record {
@@ -163,10 +194,10 @@ impl Record {
             None => self.order.as_ref().map(|_| "ordering")?,
         };
         Some(Summary {
-            name: file.trim_end_matches(GIVEN).to_owned(),
+            name: name_in(file).to_owned(),
             names: self.certificate.as_ref().map(|it| it.names.clone()).unwrap_or_default(),
             state,
-            authority: self.renewal.as_ref().map(|it| it.authority.clone()),
+            authority: self.authority().map(str::to_owned),
             expires: self.certificate.as_ref().map(|it| it.not_after),
             next_order: self.setback.as_ref().map(|it| it.retry_at).or(self.renewal.as_ref().map(|it| it.at)),
             error: self.setback.as_ref().map(|it| it.error.clone()),

@@ -11,11 +11,13 @@
 // Each module uses only modules above it.
 mod path;
 mod rules;
+mod condition;
 mod route;
 mod table;
 mod written;
 mod values;
 mod parse;
+mod open_guards;
 mod review;
 mod stored;
 mod certificates;
@@ -24,6 +26,7 @@ mod tests;
 #[doc(hidden)]
 pub mod internal;
 
+pub use condition::Condition;
 pub use parse::{MAX_ROUTES, MAX_TEXT_BYTES, TableError};
 pub use review::Review;
 pub use route::{Backend, ForwardAuth, HashKey, Redirect, Route, Target, cookie_name, host_and_port};

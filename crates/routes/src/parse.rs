@@ -6,6 +6,7 @@ use std::sync::Arc;
 use http::{HeaderName, HeaderValue, StatusCode};
 use toml::Spanned;
 
+use crate::condition::Condition;
 use crate::route::{HashKey, Redirect, Route, cookie_name};
 use crate::rules::{FailureStatuses, network};
 use crate::table::Table;
@@ -79,11 +80,12 @@ impl Table {
                 .add(route)
                 .err()
                 .map(|line| (line, "host and path"))
-                .or(same_name.map(|line| (line, "name")));
+                .or(same_name.map(|line| (line, "name; give one of them another `name`")));
             if let Some((line, what)) = repeated {
                 return Err(located((at, format!("the route at line {line} has the same {what}"))));
             }
         }
+        table.index_spellings();
         Ok(table)
     }
 }
@@ -187,7 +189,12 @@ fn http_route(written: &WrittenRoute, at: usize, defaults: &Route) -> Result<Rou
     if !own_pages.is_empty() {
         Arc::make_mut(&mut error_pages).extend(own_pages);
     }
+    let mut users: Vec<_> = list(&written.basic_auth, values::user)?.unwrap_or_default();
+    users.sort_by(|one, other| one.0.cmp(&other.0));
     let mut route = Route {
+        condition: condition(written)?,
+        max_body: spanned(&written.max_body, values::body_limit)?,
+        repeated_user: users.windows(2).find(|pair| pair[0].0 == pair[1].0).map(|pair| pair[0].0.clone()),
         redirect: field(&written.redirect, values::template)?.map(|template| Redirect { template, status }),
         respond: spanned(&written.respond, values::response)?,
         strip_prefix: written.strip_prefix || written.replace_prefix.is_some(),
@@ -203,7 +210,7 @@ fn http_route(written: &WrittenRoute, at: usize, defaults: &Route) -> Result<Rou
         compress: written.compress.unwrap_or(defaults.compress),
         trusted_proxies: list(&written.trusted_proxies, network)?
             .unwrap_or_else(|| Arc::clone(&defaults.trusted_proxies)),
-        basic_auth: list(&written.basic_auth, values::user)?.unwrap_or_default(),
+        basic_auth: users.into_iter().collect(),
         forward_auth: spanned(&written.forward_auth, values::forward_auth)?,
         rate_limit: field(&written.rate_limit, str::parse)?,
         error_pages,
@@ -221,8 +228,17 @@ fn http_route(written: &WrittenRoute, at: usize, defaults: &Route) -> Result<Rou
             format!("{host}{path}")
         }
         .into();
+        if !route.condition.is_empty() {
+            route.name = format!("{} [{}]", route.name, route.condition).into();
+        }
     }
     checked(route, written, at)
+}
+
+fn condition(written: &WrittenRoute) -> Result<Condition, Mistake> {
+    let mut headers: Vec<_> = map(&written.match_headers, values::header_pattern)?;
+    headers.sort_by(|one, other| one.0.as_str().cmp(other.0.as_str()));
+    Ok(Condition { methods: list(&written.method, values::method)?.unwrap_or_default(), headers })
 }
 
 fn checked(route: Route, written: &WrittenRoute, at: usize) -> Result<Route, Mistake> {
@@ -262,6 +278,9 @@ fn contradiction(route: &Route, written: &WrittenRoute) -> Option<&'static str> 
         }
         _ if written.basic_auth.is_some() && route.basic_auth.is_empty() => {
             "`basic_auth` needs at least one user"
+        }
+        _ if written.method.is_some() && route.condition.methods.is_empty() => {
+            "`method` is an empty list; leave it out to match every method"
         }
         _ if hashes && route.hash_by.is_none() => "this policy needs `hash_by`",
         _ if !hashes && route.hash_by.is_some() => {

@@ -36,3 +36,11 @@ pub(crate) fn readings(path: &str) -> [Vec<Vec<u8>>; 5] {
 pub(crate) fn is_dots(segment: &[u8]) -> bool {
     matches!(segment, b"." | b"..")
 }
+
+/// A segment as servers see it that ignore its case.
+pub(crate) fn folded(segment: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
+    match segment.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
+        true => segment,
+        false => String::from_utf8_lossy(&segment).to_uppercase().to_lowercase().into_bytes().into(),
+    }
+}

@@ -1,5 +1,6 @@
 //! Finds what is valid in a table, but would not do what its author means. A stored table is not held to this, so it keeps loading.
 
+use crate::open_guards::{denied_though_allowed, key_among_headers, repeated_user, way_around};
 use crate::parse::TableError;
 use crate::route::Route;
 use crate::rules::{PLACEHOLDERS, fill};
@@ -41,6 +42,8 @@ pub struct Review {
     pub warnings: Vec<TableError>,
     /// Whether it has something that proxies of release 0.1.0 do not know.
     pub needs_new_proxies: bool,
+    /// The latest release whose proxies do not understand it.
+    pub too_new_for: Option<&'static str>,
 }
 
 impl Table {
@@ -51,21 +54,31 @@ impl Table {
     pub fn review(text: &str) -> Result<Review, TableError> {
         let table = Table::parse(text)?;
         let at = |route: &Route, problem| TableError { line: Some(route.line), problem };
-        if let Some(error) = table.routes().iter().find_map(|route| Some(at(route, mistake(&table, route)?)))
+        if let Some(error) = table
+            .routes()
+            .iter()
+            .find_map(|route| Some(at(route, key_among_headers(route).or_else(|| mistake(&table, route))?)))
         {
             return Err(error);
         }
         let warnings = table
             .routes()
             .iter()
-            .filter_map(|route| {
-                let checks = [hidden_challenges, loop_over_https, way_around_guard];
-                Some(at(route, checks.iter().find_map(|check| check(&table, route))?))
+            .flat_map(|route| {
+                let checks =
+                    [hidden_challenges, loop_over_https, way_around, denied_though_allowed, repeated_user];
+                checks.map(|check| Some(at(route, check(&table, route)?)))
             })
+            .flatten()
             .collect();
         let needs_new_proxies = table.routes().iter().any(Route::has_placeholders)
             || text.parse::<toml::Table>().is_ok_and(|file| file.len() > 1 || has_new_key(&file));
-        Ok(Review { table, warnings, needs_new_proxies })
+        let too_new_for =
+            match table.routes().iter().any(|it| it.max_body.is_some() || !it.condition.is_empty()) {
+                true => Some("0.1.1"),
+                false => needs_new_proxies.then_some("0.1.0"),
+            };
+        Ok(Review { table, warnings, needs_new_proxies, too_new_for })
     }
 }
 
@@ -157,21 +170,6 @@ fn loop_over_https(table: &Table, route: &Route) -> Option<String> {
     (table.routes()[again.index].line == route.line).then(|| {
         "over HTTPS, this route redirects to itself; a proxy with --listen-tls needs no such route".into()
     })
-}
-
-/// A guard on a path of one host does nothing for the other hosts of the same site.
-fn way_around_guard(table: &Table, route: &Route) -> Option<String> {
-    let is_guarded =
-        |it: &Route| it.allow.is_some() || !it.basic_auth.is_empty() || it.forward_auth.is_some();
-    let sites = table.routes().iter().filter(|site| {
-        is_guarded(route) && !is_guarded(site) && site.to == route.to && site.hosts.contains(&route.host)
-    });
-    let (_, host) =
-        sites.flat_map(|site| site.hosts.iter().map(move |host| (site, host))).find(|(site, host)| {
-            let found = table.find(&host.replace('*', "x"), &route.path);
-            found.is_ok_and(|found| table.routes()[found.index].line == site.line)
-        })?;
-    Some(format!("{host} serves {} to anyone; list it in `host` of this route too", route.path))
 }
 
 fn hidden_challenges(table: &Table, route: &Route) -> Option<String> {

@@ -11,6 +11,7 @@ use http::uri::{Authority, PathAndQuery};
 use http::{HeaderName, HeaderValue, StatusCode};
 use ipnet::IpNet;
 
+use crate::condition::Condition;
 use crate::rules::{ErrorPages, FailureStatuses, Page, RateLimit, TargetTls};
 
 /// Which requests a route matches, and what happens to them. A missing option means the proxy's own setting.
@@ -31,6 +32,8 @@ pub struct Route {
     pub path: String,
     /// Whether it matches only this path, and nothing below it.
     pub is_exact: bool,
+    /// The methods and headers that it matches.
+    pub condition: Condition,
     /// Where requests go. It is empty if the proxy responds by itself.
     pub to: Vec<Target>,
     /// The response, if the proxy redirects.
@@ -81,6 +84,10 @@ pub struct Route {
     pub forward_auth: Option<ForwardAuth>,
     /// The limit for each client at each proxy.
     pub rate_limit: Option<RateLimit>,
+    /// The largest request body in bytes.
+    pub max_body: Option<u64>,
+    /// A user whom `basic_auth` lists twice.
+    pub(crate) repeated_user: Option<String>,
 }
 
 /// A service that approves or refuses requests.
@@ -195,6 +202,22 @@ impl Route {
             ("forward_auth", self.forward_auth.is_some()),
         ];
         all.into_iter().filter_map(|(key, is_set)| is_set.then_some(key)).collect()
+    }
+
+    /// Whether it keeps some clients from the instances.
+    pub(crate) fn is_closed(&self) -> bool {
+        let refuses_all = self.respond.as_ref().is_some_and(|page| page.status.is_client_error());
+        refuses_all
+            || self.allow.is_some()
+            || !self.deny.is_empty()
+            || !self.basic_auth.is_empty()
+            || self.forward_auth.is_some()
+    }
+
+    /// Whether it refuses some requests for any reason.
+    pub(crate) fn is_restricted(&self) -> bool {
+        let is_out_of_service = self.respond.as_ref().is_some_and(|page| page.status.is_server_error());
+        self.is_closed() || is_out_of_service || self.rate_limit.is_some() || self.max_body.is_some()
     }
 
     /// Whether `allow` and `deny` let this client in.

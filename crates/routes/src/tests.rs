@@ -164,6 +164,11 @@ fn the_new_keys_name_their_mistakes() {
         ("allow = ['10.0.0.0/33']", "not a network"),
         ("rate_limit = '10'", "not a rate"),
         ("basic_auth = ['a:$apr1$x$y']", "htpasswd -nB"),
+        ("basic_auth = 'ann:$2y$x,bob:$2y$x'", "ann is followed by another user"),
+        ("method = 'GET|POST'", "not a method"),
+        ("method = []", "empty list"),
+        ("match_headers = { a = '^b.*' }", "cannot match a"),
+        ("max_body = '10M'", "10MiB"),
         ("basic_auth = []", "at least one user"),
         ("failure_statuses = [404]", "from 500 to 599"),
         ("error_pages = { 503 = '/50x.html' }", "the name of a file"),
@@ -227,4 +232,79 @@ fn the_syntax_of_other_proxies_is_refused_in_a_new_table_and_loads_in_a_stored_o
     };
     assert!(guarded("'a.example'")[0].problem.contains("b.example serves /admin to anyone"));
     assert!(guarded("['a.example', 'b.example']").is_empty());
+}
+
+const GUARD: &str = "allow = '10.0.0.0/8'";
+
+/// Guarantee F-6.
+#[test]
+fn neither_case_nor_a_final_slash_evades_a_restriction() {
+    for restriction in [GUARD, "deny = '10.0.0.1'", "rate_limit = '1/s'", "max_body = 1"] {
+        let restricted =
+            ["path = '/admin'", "exact_path = '/Über'"].map(|it| route(&format!("{it}\n{restriction}")));
+        let open = ["", "path = '/docs'", "exact_path = '/admin/health'"].map(route);
+        let fixed = "[[route]]\npath = '/.git'\nrespond = { status = 404 }";
+        let table = Table::parse(&(restricted.concat() + &open.concat() + fixed)).unwrap();
+        for path in
+            ["/Admin", "/ADMIN/users", "/%41dmin", "/Admin;x", "/%C3%BCber", "/%C3%9Cber/", "/.GIT/config"]
+        {
+            assert_eq!(table.find("h", path), Err(Miss::Evasion), "{path}");
+        }
+        for path in ["/admin/Users", "/admin/", "/admin/health", "/Docs", "/Admins", "/%C3%9Cber"] {
+            assert!(table.find("h", path).is_ok(), "{path}");
+        }
+    }
+}
+
+#[test]
+fn a_method_or_a_header_chooses_among_the_routes_of_a_path() {
+    let keys = [
+        "",
+        "method = ['get', 'PUT']",
+        "match_headers = { Accept = 'text/*' }",
+        "path = '/a'\nmethod = 'POST'",
+    ];
+    let review = Table::review(&keys.map(route).concat()).unwrap();
+    assert_eq!(review.too_new_for, Some("0.1.1"));
+    for (method, accept, expected) in
+        [("DELETE", "a/b", 0), ("HEAD", "a/b", 1), ("GET", "a/b, Text/html", 2), ("POST", "text/x", 3)]
+    {
+        let headers = [(http::header::ACCEPT, accept.parse().unwrap())].into_iter().collect();
+        assert_eq!(
+            review.table.find_request(&method.parse().unwrap(), "h", "/a", &headers).unwrap().index,
+            expected
+        );
+    }
+    assert!(Table::parse(&[keys[1], "method = 'PUT'"].map(route).concat()).is_err());
+}
+
+#[test]
+fn a_way_around_a_guard_gets_a_warning() {
+    for (guarded, open, warning) in [
+        ("path = '/m'", "host = 'a.b'", "a.b serves /m to anyone,"),
+        ("host = '*.b'\npath = '/m'", "host = 'a.b'", "a.b serves /m to anyone,"),
+        ("path = '/m'", "path = '/m/x'", "every host serves /m/x"),
+        ("path = '/m'", "path = '/m'\nmatch_headers = { upgrade = '*' }", "who sends upgrade"),
+        ("host = 'a'\npath = '/m'\nmethod = 'POST'", "", "who does not send POST"),
+        ("path = '/m'\ndeny = '0.0.0.0/0'", "", "`deny` wins"),
+        ("path = '/m'", "", ""),
+        ("host = 'a'", "host = 'b'", ""),
+    ] {
+        let warnings =
+            Table::review(&(route(&format!("{GUARD}\n{guarded}")) + &route(open))).unwrap().warnings;
+        let said = warnings.first().map_or("", |it| &it.problem);
+        assert!(said.contains(warning) && said.is_empty() == warning.is_empty(), "{guarded}: {said}");
+    }
+    let fixed =
+        route("host = ['a', 'www.a']") + "[[route]]\nhost = 'a'\npath = '/m'\nrespond = { status = 403 }";
+    assert!(Table::review(&fixed).unwrap().warnings[0].problem.contains("www.a serves /m"));
+}
+
+#[test]
+fn a_guard_among_headers_is_refused_in_a_new_table_and_loads_in_a_stored_one() {
+    let below_headers = |key| route(&format!("[route.response_headers]\n{key}"));
+    for text in [GUARD, "basic_auth = 'ann:x'"].map(below_headers) {
+        assert!(Table::parse(&text).is_ok() && Table::review(&text).is_err(), "{text}");
+    }
+    assert!(Table::review(&below_headers("allow = 'GET'")).is_ok());
 }

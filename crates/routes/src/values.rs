@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_wire::registry::{valid_name, valid_tag};
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::{HeaderName, HeaderValue, Method, StatusCode};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 
@@ -160,6 +160,59 @@ pub(crate) fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue
     }
 }
 
+pub(crate) fn method(text: &str) -> Result<Method, String> {
+    let name = text.trim().to_ascii_uppercase();
+    let is_word =
+        name.bytes().all(|it| it.is_ascii_uppercase() || it == b'-') && !matches!(&*name, "ANY" | "ALL");
+    let method = name.parse().ok().filter(|_| is_word);
+    method.ok_or_else(|| {
+        format!("{text:?} is not a method; write one such as \"POST\", or a list such as [\"PUT\", \"POST\"]")
+    })
+}
+
+pub(crate) fn header_pattern(name: &str, value: &str) -> Result<(HeaderName, String), String> {
+    let name: HeaderName = name.parse().map_err(|_| format!("{name:?} is not a valid header name"))?;
+    let pattern = value.trim().to_ascii_lowercase();
+    let start = pattern.strip_suffix('*').unwrap_or(&pattern);
+    if name == "host" {
+        Err("use `host` to match the host".into())
+    } else if pattern.is_empty()
+        || pattern.ends_with(".*")
+        || start.starts_with(['^', '~', '*'])
+        || start.contains(char::is_control)
+    {
+        Err(format!(
+            "{value:?} cannot match {name}; write its value, its beginning and a star, or \"*\" for any value"
+        ))
+    } else {
+        Ok((name, pattern))
+    }
+}
+
+/// As with `--max-body`, 0 is no limit, and `10M` is refused because programs disagree on it.
+pub(crate) fn body_limit(value: &toml::Value) -> Result<u64, String> {
+    let with_unit = |text: &str| {
+        let number = text.trim_end_matches(char::is_alphabetic);
+        let factor: u64 = match &*text[number.len()..].to_ascii_lowercase() {
+            "" | "b" => 1,
+            "kb" => 1_000,
+            "mb" => 1_000_000,
+            "gb" => 1_000_000_000,
+            "kib" | "ki" => 1 << 10,
+            "mib" | "mi" => 1 << 20,
+            "gib" | "gi" => 1 << 30,
+            _ => return None,
+        };
+        factor.checked_mul(number.trim().parse().ok()?)
+    };
+    let bytes = match value {
+        toml::Value::Integer(bytes) => u64::try_from(*bytes).ok(),
+        other => other.as_str().map(str::trim).and_then(with_unit),
+    };
+    let wrong = "`max_body` is a whole number with a unit, such as \"10MiB\" or \"500kB\", or 0 for no limit";
+    bytes.map(|bytes| if bytes == 0 { u64::MAX } else { bytes }).ok_or_else(|| wrong.into())
+}
+
 pub(crate) fn policy(text: &str) -> Result<&'static str, String> {
     let known = POLICIES.into_iter().find(|name| name.eq_ignore_ascii_case(text));
     known.ok_or_else(|| format!("{text:?} is not a policy; write one of {}", POLICIES.join(", ")))
@@ -241,11 +294,26 @@ pub(crate) fn user(line: &str) -> Result<(String, String), String> {
         }
         _ => false,
     };
-    let split = line.trim().split_once(':').filter(|(user, hash)| name(user).is_ok() && is_bcrypt(hash));
-    // The line may contain a password, so the message does not repeat it.
-    split.map(|(user, hash)| (user.to_owned(), hash.to_owned())).ok_or_else(|| {
-        format!("write each user as \"NAME:HASH\", with a bcrypt hash of cost 4 to {MAX_BCRYPT_COST}, as `htpasswd -nB NAME` prints it")
-    })
+    // The line may contain a password, so no message repeats it.
+    let Some((user, hash)) = line.trim().split_once(':').filter(|(user, _)| name(user).is_ok()) else {
+        return Err("write each user as \"NAME:HASH\", as `htpasswd -nB NAME` prints it".into());
+    };
+    let problem = match hash {
+        _ if is_bcrypt(hash) => return Ok((user.to_owned(), hash.to_owned())),
+        _ if hash.contains(['\n', ':']) => {
+            "is followed by another user; write a list with one text for each".to_owned()
+        }
+        _ if is_bcrypt(&hash.replace("$$", "$")) => {
+            "has $$ for each $, as in a Compose file; write single ones".to_owned()
+        }
+        _ if hash.contains("$apr1$") => {
+            "is MD5, not bcrypt; create it again with `htpasswd -nB NAME`".to_owned()
+        }
+        _ => {
+            format!("is not bcrypt with a cost of 4 to {MAX_BCRYPT_COST}; create it with `htpasswd -nB NAME`")
+        }
+    };
+    Err(format!("the hash of {user} {problem}"))
 }
 
 pub(crate) fn forward_auth(

@@ -14,6 +14,7 @@ use super::{output, version};
 const FILES: &[(&str, &str)] = &[
     ("packaging/systemd/bramah-agent.service", "usr/lib/systemd/system/bramah-agent.service"),
     ("packaging/systemd/bramah-proxy@.service", "usr/lib/systemd/system/bramah-proxy@.service"),
+    ("packaging/systemd/bramah-proxy@.socket", "usr/lib/systemd/system/bramah-proxy@.socket"),
     ("packaging/systemd/bramah.service", "usr/lib/systemd/system/bramah.service"),
     ("packaging/debian/bramah.toml", "etc/bramah/bramah.toml"),
     ("packaging/debian/copyright", "usr/share/doc/bramah/copyright"),
@@ -158,6 +159,7 @@ mod tests {
             ["./usr/bin/bramah", "-rwxr-xr-x", "root/root"],
             file("./usr/lib/systemd/system/bramah-agent.service"),
             file("./usr/lib/systemd/system/bramah-proxy@.service"),
+            file("./usr/lib/systemd/system/bramah-proxy@.socket"),
             file("./usr/lib/systemd/system/bramah.service"),
             file("./usr/share/bash-completion/completions/bramah"),
             file("./usr/share/doc/bramah/copyright"),

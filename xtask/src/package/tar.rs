@@ -13,11 +13,12 @@ use crate::processes::Process;
 use crate::workspace;
 
 /// Files of the repository that each archive contains.
-const FILES: [&str; 5] = [
+const FILES: [&str; 6] = [
     "LICENSE",
     "packaging/debian/bramah.toml",
     "packaging/systemd/bramah-agent.service",
     "packaging/systemd/bramah-proxy@.service",
+    "packaging/systemd/bramah-proxy@.socket",
     "packaging/systemd/bramah.service",
 ];
 

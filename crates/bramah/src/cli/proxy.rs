@@ -15,7 +15,7 @@ use super::routes::parse_table_name;
 use crate::input;
 
 /// The flags that would mean nothing with `--cell`.
-const NOT_FOR_A_CELL: [&str; 40] = [
+const NOT_FOR_A_CELL: [&str; 41] = [
     "listen_tls",
     "listen_tcp",
     "allow_http",
@@ -49,6 +49,7 @@ const NOT_FOR_A_CELL: [&str; 40] = [
     "max_head",
     "max_headers",
     "max_body",
+    "shutdown_delay",
     "head_timeout",
     "idle_timeout",
     "request_timeout",
@@ -273,10 +274,17 @@ pub struct ProxyLimits {
     /// Maximum number of attempts per request; 1: no retries
     #[arg(long, default_value_t = 3, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=10))]
     pub tries: u32,
-    /// How long to wait for in-flight requests on shutdown
-    #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = parse_time)]
-    pub drain: Duration,
+    /// How long to wait for in-flight requests on shutdown. If it is given, WebSockets and event streams get this time too
+    /// [default: 30s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_time)]
+    pub drain: Option<Duration>,
+    /// How long to go on accepting connections on shutdown, while /ready tells a load balancer in front to stop sending them
+    #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = input::duration)]
+    pub shutdown_delay: Duration,
 }
+
+/// The default of `--drain`.
+pub const DEFAULT_DRAIN: Duration = Duration::from_secs(30);
 
 /// What the proxy forwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

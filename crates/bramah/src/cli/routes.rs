@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use bramah_client::discovery::is_id;
 use clap::Subcommand;
+use http::{HeaderName, HeaderValue, Method};
 
 use super::path::parse_path;
 use crate::input;
@@ -33,6 +34,12 @@ pub enum RouteCommand {
         table: String,
         /// The request, such as https://shop.example/api/carts
         url: String,
+        /// Its method
+        #[arg(short = 'X', long, default_value = "GET")]
+        method: Method,
+        /// One of its headers, such as "Upgrade: websocket"; may be repeated
+        #[arg(short = 'H', long, value_parser = parse_header)]
+        header: Vec<(HeaderName, HeaderValue)>,
     },
     /// List the tables
     #[command(visible_alias = "ls")]
@@ -98,7 +105,17 @@ pub enum RouteCertCommand {
         /// Its name in the list
         #[arg(value_parser = parse_certificate_name)]
         name: String,
+        /// Its authority in the list, if the name has certificates from several
+        #[arg(long, value_name = "URL")]
+        authority: Option<String>,
     },
+}
+
+fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
+    let header = text
+        .split_once(':')
+        .and_then(|(name, value)| Some((name.trim().parse().ok()?, value.trim().parse().ok()?)));
+    header.ok_or_else(|| "write \"NAME: VALUE\"".into())
 }
 
 fn parse_certificate_name(text: &str) -> Result<String, String> {

@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 use super::connect::tls_settings;
 use super::server::{Signals, raise_open_files_limit};
-use crate::cli::{ProxyArgs, Shared};
+use crate::cli::{DEFAULT_DRAIN, ProxyArgs, Shared};
 use crate::output::{Failure, Printer};
 
 /// Runs the proxy, and returns once it has stopped.
@@ -33,7 +33,7 @@ pub(super) async fn run(shared: &Shared, args: &ProxyArgs, mut signals: Signals)
         _ = &mut serving => return Err(Failure::refused("the proxy stopped unexpectedly; see its log for the cause")),
         () = signals.next() => drop(stop),
     }
-    let drain = args.limits.drain;
+    let drain = args.limits.drain.unwrap_or(DEFAULT_DRAIN);
     tracing::info!(limit = ?drain, "stopping; a second signal ends the process at once");
     tokio::select! {
         served = tokio::time::timeout(drain, serving) => served.map(drop).map_err(|_| {

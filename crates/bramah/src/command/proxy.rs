@@ -16,17 +16,18 @@ use tokio::sync::watch;
 
 use bramah_server::dns;
 
-use super::connect::long_builder;
+use super::connect::{host_name, long_builder};
 use super::route_certificates::store_key;
 use super::server::{Signals, exit_with_parent, raise_open_files_limit};
 use super::service_manager;
-use crate::cli::{LogArgs, LogFormatName, ProxyArgs, ProxyHttp, ProxyMode, Shared};
+use crate::cli::{DEFAULT_DRAIN, LogArgs, LogFormatName, ProxyArgs, ProxyHttp, ProxyMode, Shared};
 use crate::log::{self, LogFormat};
 use crate::numbers::with_noun;
 use crate::output::{Failure, Printer};
 
 /// Runs the proxy, and returns once it has stopped.
 pub async fn run(shared: &Shared, args: ProxyArgs) -> Result<(), Failure> {
+    let inherited_sockets = service_manager::listening_sockets()?;
     if let Some(parent) = args.exit_with_parent {
         exit_with_parent(parent)?;
     }
@@ -43,8 +44,11 @@ pub async fn run(shared: &Shared, args: ProxyArgs) -> Result<(), Failure> {
         () = signals.next() => return Ok(()),
     };
     warn_of_idle_flags(&args);
-    let (drain, dns_settings) = (args.limits.drain, dns_settings(&args, &source.cell()));
-    let (options, settings) = (options(&args), settings(args));
+    let drain = args.limits.drain.unwrap_or(DEFAULT_DRAIN);
+    let dns_settings = dns_settings(&args, &source.cell());
+    let mut options = options(&args);
+    options.inherited_sockets = inherited_sockets;
+    let settings = settings(args);
     let proxy = Proxy::start_with(settings, options, &source).await?;
     if proxy.shares_port() {
         tracing::warn!(
@@ -250,6 +254,7 @@ async fn source(shared: &Shared, args: &ProxyArgs) -> Result<(Source, Option<Fol
     options.acme = args.tls.acme.as_deref().map(Acme::new);
     if let Some(acme) = &mut options.acme {
         acme.directory = args.tls.acme_directory.clone().unwrap_or(acme.directory.clone());
+        acme.proxy_name = Some(host_name());
         acme.roots.clone_from(&args.tls.acme_ca_file);
     }
     match Source::of_cell(long_builder(shared, &format!("bramah proxy {flag}")), wanted, options).await {
@@ -280,6 +285,8 @@ fn options(args: &ProxyArgs) -> Options {
     };
     let mut options = Options::default();
     options.listeners = listeners(args);
+    options.end_streams_at_stop = args.limits.drain.is_none();
+    options.shutdown_delay = args.limits.shutdown_delay;
     options.allow_http = args.allow_http;
     options.keep_quiet_tcp = args.limits.stream_timeout.is_none();
     options.failure_statuses = args.failure_statuses;

@@ -6,6 +6,7 @@ use std::path::Path;
 use bramah_client::discovery::{Health, Snapshot};
 use bramah_client::{Client, Error};
 use bramah_proxy::routes::{Backend, DIRECTORY, MAX_TEXT_BYTES, Table, TableError, from_stored, to_stored};
+use http::{HeaderMap, Method};
 use serde_json::{Value, json};
 
 use super::connect::with_client;
@@ -34,8 +35,9 @@ pub async fn run(shared: &Shared, command: RouteCommand) -> Result<(), Failure> 
                 with_client(shared, async |client| apply(client, &table, &parsed, contents).await).await?
             }
         }
-        RouteCommand::Explain { table, url } => {
-            with_client(shared, async |client| explain(client, &table, &url).await).await?
+        RouteCommand::Explain { table, url, method, header } => {
+            let headers = HeaderMap::from_iter(header);
+            with_client(shared, async |client| explain(client, &table, &method, &url, &headers).await).await?
         }
         RouteCommand::List => {
             let names: Vec<String> = with_client(shared, async |client| match client.list(DIRECTORY).await {
@@ -86,8 +88,8 @@ fn read(file: &Path) -> Result<(Table, Vec<u8>), Failure> {
     };
     let review = Table::review(&text).map_err(explained)?;
     review.warnings.iter().for_each(|warning| eprintln!("warning: {}: {warning}", file.display()));
-    if review.needs_new_proxies {
-        eprintln!("note: proxies of release 0.1.0 do not understand this table, so upgrade those first");
+    if let Some(release) = review.too_new_for {
+        eprintln!("note: proxies of release {release} do not understand this table, so upgrade those first");
     }
     Ok((review.table, to_stored(&text).map_err(explained)?))
 }
@@ -170,12 +172,19 @@ fn split(url: &str) -> (&str, &str, Option<&str>) {
     )
 }
 
-async fn explain(client: &Client, name: &str, url: &str) -> Result<(String, Value), Failure> {
+async fn explain(
+    client: &Client,
+    name: &str,
+    method: &Method,
+    url: &str,
+    headers: &HeaderMap,
+) -> Result<(String, Value), Failure> {
     let table = Table::parse(&text_of(client, name).await?);
     let table = table.map_err(|error| Failure::refused(format!("the table {name} is invalid: {error}")))?;
     let (host, path, query) = split(input::bare(url));
-    let found =
-        table.find(host, path).map_err(|miss| Failure::refused(format!("the proxy refuses it: {miss}")))?;
+    let found = table
+        .find_request(method, host, path, headers)
+        .map_err(|miss| Failure::refused(format!("the proxy refuses it: {miss}")))?;
     let route = &table.routes()[found.index];
     let sent = route.forwarded_path(path, found.rest, query);
     let location =

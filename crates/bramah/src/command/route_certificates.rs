@@ -1,5 +1,6 @@
 //! `bramah route cert`: the certificates that the proxies of a table share.
 
+use std::collections::HashSet;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
@@ -7,8 +8,10 @@ use bramah_client::tls::CertificateFiles;
 use bramah_client::{Client, Error};
 use bramah_proxy::StoreKey;
 use bramah_proxy::internal::{opens, seal_files};
-use bramah_proxy::routes::DIRECTORY;
-use bramah_proxy::routes::internal::{Record, Summary, certificates_of, file_of_given, is_record};
+use bramah_proxy::routes::internal::{
+    Record, Summary, certificates_of, file_of_given, is_record, name_in, secure_hosts,
+};
+use bramah_proxy::routes::{DIRECTORY, Table, from_stored};
 use bramah_server::TokenKey;
 use bramah_server::backup::utc_text;
 use serde_json::{Value, json};
@@ -45,32 +48,71 @@ pub(super) async fn run(client: &Client, command: RouteCertCommand) -> Result<(S
             let files = CertificateFiles { key: tls_key.unwrap_or(tls_cert.clone()), certificates: tls_cert };
             put(client, &table, &files, &store_key(&acme_key_file)?).await
         }
-        RouteCertCommand::Retry { table, name } => {
-            let (mut record, generation) = get(client, &table, &name).await?;
-            let no_failure = || {
-                Failure::refused(format!(
-                    "no order for {name} has failed; see `bramah route cert list {table}`"
-                ))
-            };
-            record.setback.as_mut().ok_or_else(no_failure)?.retry_at = 0;
-            set(client, &table, &name, &record, generation).await?;
-            Ok((format!("the order for {name} is tried again now"), json!({ "retried": name })))
-        }
-        RouteCertCommand::Remove { table, name } => {
-            for file in [file_of_given(&name), name.clone()] {
-                let (record, generation) = get(client, &table, &file).await?;
-                if record.certificate.is_some() {
-                    // A proxy would bring back a file that is just gone.
-                    set(client, &table, &file, &record.replaced(None, 0), generation).await?;
-                    return Ok((format!("removed the certificate {name}"), json!({ "removed": name })));
-                }
-            }
-            Err(Error::NotFound {
-                message: format!("there is no certificate {name}; see `bramah route cert list {table}`"),
-            }
-            .into())
+        RouteCertCommand::Retry { table, name } => retry(client, &table, &name).await,
+        RouteCertCommand::Remove { table, name, authority } => {
+            remove(client, &table, &name, authority.as_deref()).await
         }
     }
+}
+
+async fn retry(client: &Client, table: &str, name: &str) -> Result<(String, Value), Failure> {
+    let mut failed = all(client, table).await?;
+    failed.retain(|(file, record)| name_in(file) == name && record.setback.is_some());
+    if failed.is_empty() {
+        return Err(Failure::refused(format!(
+            "no order for {name} has failed; see `bramah route cert list {table}`"
+        )));
+    }
+    for (file, _) in failed {
+        let (mut record, generation) = get(client, table, &file).await?;
+        record.setback.iter_mut().for_each(|setback| setback.retry_at = 0);
+        set(client, table, &file, &record, generation).await?;
+    }
+    Ok((format!("the order for {name} is tried again now"), json!({ "retried": name })))
+}
+
+async fn remove(
+    client: &Client,
+    table: &str,
+    name: &str,
+    authority: Option<&str>,
+) -> Result<(String, Value), Failure> {
+    let mut found = all(client, table).await?;
+    found.retain(|(file, record)| {
+        name_in(file) == name
+            && record.certificate.is_some()
+            && (authority.is_none() || record.authority() == authority)
+    });
+    let given = found.iter().find(|(file, _)| *file == file_of_given(name));
+    let file = match (given, &found[..]) {
+        (Some((file, _)), _) | (None, [(file, _)]) => file,
+        (None, []) => {
+            let message = format!("there is no certificate {name}; see `bramah route cert list {table}`");
+            return Err(Error::NotFound { message }.into());
+        }
+        _ => {
+            return Err(Failure::usage(format!(
+                "several authorities have issued {name}; choose one with --authority"
+            )));
+        }
+    };
+    let (record, generation) = get(client, table, file).await?;
+    // A proxy would bring back a file that is just gone.
+    set(client, table, file, &record.replaced(None, 0), generation).await?;
+    Ok((format!("removed the certificate {name}"), json!({ "removed": name })))
+}
+
+/// The hosts that need HTTPS, and have neither a certificate nor an order. `None` if the table cannot be read.
+async fn hosts_without(client: &Client, table: &str, summaries: &[Summary]) -> Option<Vec<String>> {
+    let file = client.get(format!("{DIRECTORY}/{table}")).await.ok()?;
+    let table = Table::parse(&from_stored(&file.contents).ok()?).ok()?;
+    let names: HashSet<&str> =
+        summaries.iter().flat_map(|it| it.names.iter().chain([&it.name])).map(String::as_str).collect();
+    let has_wildcard =
+        |host: &str| host.split_once('.').is_some_and(|(_, rest)| names.contains(&*format!("*.{rest}")));
+    let lacking =
+        secure_hosts(&table).into_iter().filter(|host| !names.contains(host) && !has_wildcard(host));
+    Some(lacking.map(str::to_owned).collect())
 }
 
 fn now() -> u64 {
@@ -115,26 +157,40 @@ async fn all(client: &Client, table: &str) -> Result<Vec<(String, Record)>, Erro
 }
 
 async fn list(client: &Client, name: &str) -> Result<(String, Value), Failure> {
-    let summaries = Vec::from_iter(
+    let mut summaries = Vec::from_iter(
         all(client, name).await?.iter().filter_map(|(file, record)| record.summary(file, now())),
     );
-    let (mut rows, mut errors) = (table::new(["name", "state", "expires", "next order"]), String::new());
-    for Summary { name, state, expires, next_order, error, .. } in &summaries {
+    summaries.sort_by(|one, other| one.name.cmp(&other.name));
+    let mut rows = table::new(["name", "state", "expires", "next order", "authority"]);
+    let mut errors = String::new();
+    for Summary { name, state, expires, next_order, error, authority, .. } in &summaries {
         let next = if expires.is_some() && next_order.is_none() {
             "never, it was given".to_owned()
         } else {
             time(next_order.map(|at| at.max(now())))
         };
-        rows.add_row([name.clone(), state.to_string(), time(*expires), next]);
+        rows.add_row([
+            name.clone(),
+            state.to_string(),
+            time(*expires),
+            next,
+            authority.clone().unwrap_or_default(),
+        ]);
         errors
             .extend(error.iter().map(|error| format!("\n{name}: {}", error.replace(char::is_control, " "))));
     }
-    let text = if summaries.is_empty() {
+    let mut text = if summaries.is_empty() {
         format!("the table {name} has no certificates")
     } else {
         format!("{}{errors}", rows.trim_fmt())
     };
-    Ok((text, json!({ "table": name, "certificates": summaries })))
+    let without = hosts_without(client, name, &summaries).await;
+    for host in without.iter().flatten() {
+        text += &format!(
+            "\n{host}: no certificate is stored or ordered, so HTTPS needs one in the files of the proxies"
+        );
+    }
+    Ok((text, json!({ "table": name, "certificates": summaries, "hosts_without_certificate": without })))
 }
 
 async fn put(

@@ -1,8 +1,12 @@
 //! Notifies the service manager that started this process (sd_notify(3)).
 
 use std::ffi::OsStr;
+use std::net::TcpListener;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::Arc;
+
+use crate::output::Failure;
 
 /// Sends a state, such as `READY=1`, if the service manager wants it.
 pub(super) fn tell(state: &str) {
@@ -18,4 +22,12 @@ fn send(socket: &OsStr, state: &str) -> std::io::Result<()> {
         _ => SocketAddr::from_pathname(socket)?,
     };
     UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address).map(drop)
+}
+
+/// The sockets of a socket unit (`sd_listen_fds`). This clears their variables, so call it before other threads read any.
+pub(super) fn listening_sockets() -> Result<Vec<Arc<TcpListener>>, Failure> {
+    let mut passed = listenfd::ListenFd::from_env();
+    let sockets = (0..passed.len()).filter_map(|index| passed.take_tcp_listener(index).transpose());
+    let unusable = |error| Failure::usage(format!("only TCP sockets can be passed to a proxy: {error}"));
+    sockets.map(|socket| socket.map(Into::into).map_err(unusable)).collect()
 }

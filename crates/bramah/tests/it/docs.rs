@@ -319,3 +319,19 @@ fn a_pattern_is_like_its_lines() {
     assert_eq!(blocks("```console\n$ a\n```\n```rust\nb\n```\n", "rust"), ["b"]);
     assert_eq!(blocks("1. Run:\n   ```sh\n   a\n   ```\n", "sh"), ["a"]);
 }
+
+#[test]
+fn the_typescript_example_keeps_its_lock_beyond_the_lease() {
+    let strips_types =
+        Command::new("node").args(["-e", "process.exit(process.features.typescript ? 0 : 1)"]).status();
+    if !strips_types.is_ok_and(|status| status.success()) {
+        return println!("LEFT OUT: Node.js 22.18 or newer is not installed");
+    }
+    let page =
+        std::fs::read_to_string(repository().join("docs/http-examples.md")).expect("the guide is there");
+    let cell = ProcessCell::start_with_key();
+    let file = cell.folder.path().join("lock.mts");
+    std::fs::write(&file, &blocks(&page, "typescript")[0]).expect("it is written");
+    let output = Command::new("node").arg(file).arg(url_of(&cell)).output().expect("it starts");
+    assert!(output.stdout.starts_with(b"exported under /jobs/export#x"), "{output:?}");
+}

@@ -204,3 +204,36 @@ fn a_proxy_ends_when_told_to() {
     assert_fails(&run(&["proxy", "--to", "a:1", "--service", "web"]), 2, &["cannot be used with"]);
     assert_fails(&run(&["proxy", "--to", "127.0.0.1:1", "--dns-listen", "127.0.0.1:1"]), 2, &["--service"]);
 }
+
+/// Guarantee F-10. The test keeps the socket, and passes it as systemd does.
+#[test]
+fn a_connection_between_two_proxies_waits_in_the_socket_of_their_parent() {
+    let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    let instance = format!("127.0.0.1:{}", server("served"));
+    let command = |listen: &str| {
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", r#"LISTEN_FDS=1 LISTEN_PID=$$ exec "$@" 3<&0 </dev/null"#, "sh"]);
+        shell.arg(bramah(&[]).get_program()).args([
+            "proxy",
+            "--workers",
+            "2",
+            "--to",
+            &instance,
+            "--listen",
+            listen,
+        ]);
+        shell.stdin(std::os::fd::OwnedFd::from(socket.try_clone().unwrap())).stdout(Stdio::null());
+        shell
+    };
+    for _ in 0..2 {
+        let mut early = TcpStream::connect(&address).unwrap();
+        early.set_read_timeout(Some(PATIENCE)).unwrap();
+        early.write_all(b"GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n").unwrap();
+        let mut proxy = Proxy { child: command(&address).spawn().unwrap(), ready: Value::Null };
+        assert!(std::io::read_to_string(early).unwrap().ends_with("served"));
+        kill_process(Pid::from_child(&proxy.child), Signal::TERM).unwrap();
+        wait(&mut proxy.child, PATIENCE);
+    }
+    assert_fails(&command("127.0.0.1:0").output().unwrap(), 1, &["was passed a socket for"]);
+}

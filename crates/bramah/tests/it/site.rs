@@ -320,3 +320,70 @@ fn a_stored_certificate_is_encrypted_and_outlasts_a_cell_that_loses_it_or_is_dow
     assert!(serves(&Proxy::start(&cell, &flags.concat())));
     assert_fails(&cell.run(&with_other_key), 1, &["another key file"]);
 }
+
+#[test]
+fn the_access_log_says_why_a_request_failed() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = folder.path().join("access.log");
+    let approver =
+        scripted(|head| (if head.contains("public.example") { "200 OK" } else { "403 No" }, String::new()));
+    let table = format!(
+        "trusted_proxies = '127.0.0.1'
+        [[route]]\n{web}
+        [[route]]\npath = '/small'\nmax_body = '1kB'\n{web}
+        [[route]]\nmatch_headers = {{ x-beta = '*' }}\nto = [{{ address = '127.0.0.1:{}' }}]
+        [[route]]\npath = '/sso'\nforward_auth = {{ to = {{ address = '{approver}' }}, path = '/' }}\n{web}",
+        ports(1)[0],
+        web = to("web"),
+    );
+    let (cell, proxy) = start(&table, &["--access-log", log.to_str().unwrap()]);
+    for (header, path, status, logged) in [
+        ("Referer: /from", "/", " 200 ", r#""referer":"/from""#),
+        ("X-Beta: 1", "/", " 503 ", "refused"),
+        ("Content-Length: 1001", "/small", " 413 ", r#""status":413,"error":"#),
+        ("A: b", "/SSO", " 400 ", "by its case"),
+        ("X-Forwarded-Host: public.example", "/sso", " 403 ", "forward_auth has refused"),
+    ] {
+        assert_has(&get(proxy.address("listen"), &format!("private.example\r\n{header}"), path), &[status]);
+        until(true, || std::fs::read_to_string(&log).unwrap().contains(logged));
+    }
+    assert_eq!(cell.json(&["route", "explain", "edge", "h/", "-H", "X-Beta: 1"])["route"], "* [x-beta]");
+}
+
+#[test]
+fn hosts_without_a_certificate_show_and_the_error_of_a_corrected_authority_goes() {
+    let cell = ProcessCell::start(1);
+    let [ca, _] = certificate(&cell, "ca.example");
+    let key = cell.folder.path().join("acme.key").to_str().unwrap().to_owned();
+    assert!(run(&["token", "key", &key]).status.success());
+    assert!(
+        apply(&cell, &format!("[[route]]\nhost = ['a.example', '*.apps.example']\n{}", to("web")))
+            .status
+            .success()
+    );
+    let nobody = ports(1)[0];
+    for name in ["wrong", "corrected"] {
+        let directory = format!("https://127.0.0.1:{nobody}/{name}");
+        let flags = ["--routes", "edge", "--listen-tls", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
+        let acme = [
+            "--acme",
+            "ops@a.example",
+            "--acme-key-file",
+            &key,
+            "--acme-ca-file",
+            &ca,
+            "--acme-directory",
+            &directory,
+        ];
+        let mut proxy = Proxy::start(&cell, &[&flags[..], &acme].concat());
+        let list = || cell.json(&["route", "cert", "list", "edge"]);
+        until(
+            true,
+            || matches!(&list()["certificates"].as_array().unwrap()[..], [only] if only["authority"] == *directory),
+        );
+        assert_eq!(list()["hosts_without_certificate"].to_string(), r#"["*.apps.example"]"#);
+        until(true, || figures(&proxy)["certificates_missing"] == 2);
+        rustix::process::kill_process(rustix::process::Pid::from_child(&proxy.child), Signal::TERM).unwrap();
+        crate::support::wait(&mut proxy.child, crate::support::PATIENCE);
+    }
+}

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use crate::leadership::term::uptime;
 use crate::time::clock::time_of_day;
 
-const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+pub(crate) const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 const CALL_LIMIT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -37,12 +37,14 @@ pub struct Acme {
     pub directory: String,
     /// A PEM file with the authorities for that URL, in place of the system's.
     pub roots: Option<PathBuf>,
+    /// How errors name this proxy, such as by its host.
+    pub proxy_name: Option<String>,
 }
 
 impl Acme {
     /// Let's Encrypt.
     pub fn new(contact: impl Into<String>) -> Acme {
-        Acme { contact: contact.into(), directory: LETS_ENCRYPT.into(), roots: None }
+        Acme { contact: contact.into(), directory: LETS_ENCRYPT.into(), roots: None, proxy_name: None }
     }
 }
 
@@ -101,11 +103,19 @@ impl Authority {
             Response::<reqwest::Body>::from(self.http.execute(request.try_into()?).await?).into_parts();
         self.note(&head.headers);
         let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes();
-        if head.status.as_u16() >= 400 && !body.trim_ascii_start().starts_with(b"{") {
-            return Err(format!("it has answered {}", head.status).into());
+        if let Some(outage) = outage(head.status, &body) {
+            return Err(outage.into());
         }
         Ok(Response::from_parts(head, Full::new(body)).into())
     }
+}
+
+/// Describes a response that is no verdict on the request. The library sees only the body, which need not have the status.
+fn outage(status: http::StatusCode, body: &[u8]) -> Option<String> {
+    let problem = serde_json::from_slice::<serde_json::Value>(body).ok();
+    let detail = problem.as_ref().and_then(|it| it["detail"].as_str()).map(|text| format!(": {text}"));
+    let is_outage = status.is_server_error() || status.is_client_error() && problem.is_none();
+    is_outage.then(|| format!("it has answered {status}{}", detail.unwrap_or_default()))
 }
 
 impl HttpClient for Authority {
@@ -115,5 +125,17 @@ impl HttpClient for Authority {
     ) -> BoxFuture<'static, Result<BytesResponse, Error>> {
         let call = self.clone().call(request);
         Box::pin(async { call.await.map_err(Error::Other) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+
+    #[test]
+    fn a_busy_authority_has_not_refused() {
+        let body = br#"{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "busy"}"#;
+        assert!(super::outage(StatusCode::SERVICE_UNAVAILABLE, body).unwrap().ends_with(": busy"));
+        assert_eq!(super::outage(StatusCode::TOO_MANY_REQUESTS, body), None);
     }
 }

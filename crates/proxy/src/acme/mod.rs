@@ -1,4 +1,5 @@
-//! Orders the certificates of a table's hosts (guarantee F-9). All proxies wait for one lock, and its holder orders.
+//! Orders the certificates of a table's hosts (guarantee F-9). The proxies of each authority wait for one lock, and its
+//! holder orders.
 
 // Each module uses only modules above it.
 mod schedule;
@@ -17,16 +18,17 @@ use std::time::Duration;
 
 use bramah_client::Client;
 use bramah_routes::Table;
-use bramah_routes::internal::Record;
+use bramah_routes::internal::{Record, name_in, secure_hosts};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep};
 
 pub use self::authority::Acme;
-pub(crate) use self::authority::Authority;
-use self::steps::Orderer;
+pub(crate) use self::authority::{Authority, LETS_ENCRYPT};
+use self::steps::{Orderer, file_of_lock};
 use self::trouble::Trouble;
+use crate::certificates::Issuer;
 use crate::routing::catalog::Catalog;
 use crate::store::Store;
 use crate::time::clock::time_of_day;
@@ -39,6 +41,8 @@ const CONCURRENT_STEPS: usize = 4;
 /// An order is looked at again after a tenth of its age, or after so many seconds.
 const LONGEST_POLL_PAUSE: u64 = 30;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+const TIDY_EVERY: Duration = Duration::from_secs(30);
 
 type Catalogs = watch::Receiver<Arc<Catalog>>;
 
@@ -60,16 +64,42 @@ fn hosts(table: &Table) -> BTreeSet<String> {
         .collect()
 }
 
+/// The hosts that clients reach over HTTPS, but for which no certificate is ordered, given, or the default.
+fn forgotten_hosts(table: &Table, ordered: &BTreeSet<String>, store: &Store) -> Vec<String> {
+    if store.certificates.first_file().is_some() {
+        return Vec::new();
+    }
+    let others = secure_hosts(table).into_iter().filter(|host| !ordered.contains(*host));
+    others
+        .filter(|host| store.certificates.choose(host, time_of_day()).is_none())
+        .map(str::to_owned)
+        .collect()
+}
+
 /// Runs as long as the proxy does.
 pub(crate) async fn run(client: &Client, store: &Store, authority: &Authority, mut catalogs: Catalogs) {
     let _ = catalogs.wait_for(|catalog| !catalog.table.routes().is_empty()).await;
     let counting = async {
+        let mut told = Vec::new();
         loop {
             let (table, now) = (Arc::clone(&catalogs.borrow().table), time_of_day());
             let is_missing = |host: &&String| {
-                store.certificates.choose(host, now).is_none_or(|it| it.facts.not_after <= now)
+                store
+                    .certificates
+                    .choose(host, now)
+                    .is_none_or(|it| it.facts.not_after <= now || it.issuer < Issuer::Own)
             };
-            store.missing.store(hosts(&table).iter().filter(is_missing).count() as u64, Relaxed);
+            let ordered = hosts(&table);
+            let forgotten = forgotten_hosts(&table, &ordered, store);
+            store
+                .missing
+                .store((ordered.iter().filter(is_missing).count() + forgotten.len()) as u64, Relaxed);
+            if std::mem::replace(&mut told, forgotten) != told && !told.is_empty() {
+                tracing::warn!(
+                    hosts = told.join(", "),
+                    "HTTPS fails for hosts that get no certificate; store one with `bramah route cert put`, or set allow_http"
+                );
+            }
             sleep(TICK * 2).await;
         }
     };
@@ -94,11 +124,19 @@ async fn lead(
     authority: &Authority,
     catalogs: &Catalogs,
 ) -> Result<(), Trouble> {
-    let lock = client.lock(store.path(".lock")).parents().await?;
+    let lock = client.lock(store.path(&file_of_lock(&authority.settings.directory))).parents().await?;
     let orderer = Orderer { client, store, authority, lock: lock.sequencer(), account: Default::default() };
     tokio::select! {
         _ = lock.lost() => Ok(()),
         Err(trouble) = order(&orderer, catalogs) => Err(trouble),
+        Err(error) = tidy(&orderer) => Err(error.into()),
+    }
+}
+
+async fn tidy(orderer: &Orderer<'_>) -> Result<Infallible, bramah_client::Error> {
+    loop {
+        orderer.forget_abandoned().await?;
+        sleep(TIDY_EVERY).await;
     }
 }
 
@@ -130,11 +168,12 @@ async fn order(orderer: &Orderer<'_>, catalogs: &Catalogs) -> Result<Infallible,
         let (listed, records) =
             (hosts(&Arc::clone(&catalogs.borrow().table)), orderer.store.records.load_full());
         let others = records.iter().filter(|(name, it)| {
-            !listed.contains(*name) && (it.renewal.is_some() || it.certificate.is_none())
+            !listed.contains(name_in(name)) && (it.renewal.is_some() || it.certificate.is_none())
         });
-        for host in listed.iter().chain(others.map(|(name, _)| name)) {
-            let (record, is_listed) = (records.get(host).map_or(&none, |it| &**it), listed.contains(host));
-            if orderer.due(host, record, is_listed).is_some() && busy.insert(host.clone()) {
+        for host in listed.iter().map(String::as_str).chain(others.map(|(name, _)| name_in(name))) {
+            let record = records.get(&orderer.file_of(host)).map_or(&none, |it| &**it);
+            let is_listed = listed.contains(host);
+            if orderer.due(host, record, is_listed).is_some() && busy.insert(host.to_owned()) {
                 let age = record
                     .order
                     .as_ref()
@@ -142,7 +181,7 @@ async fn order(orderer: &Orderer<'_>, catalogs: &Catalogs) -> Result<Infallible,
                 steps.push(step(
                     orderer,
                     &turns,
-                    host.clone(),
+                    host.to_owned(),
                     is_listed,
                     (age / 10).min(LONGEST_POLL_PAUSE),
                 ));

@@ -45,7 +45,7 @@ fn records_are_read_completely() {
 
 #[test]
 fn certificates_are_presented_from_the_cell_and_from_the_state_folder() {
-    let store = Store::open("edge", StoreKey::new(SECRET), Some(&Path::new(FOLDER).join("state")));
+    let store = Store::open("edge", AUTHORITY, StoreKey::new(SECRET), Some(&Path::new(FOLDER).join("state")));
     for (host, file, is_ordered) in
         [("issued.example", "issued.example", true), ("given.example", "given.example@given", false)]
     {

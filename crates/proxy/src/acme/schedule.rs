@@ -69,7 +69,13 @@ pub(super) fn setback(
         true => (nth(&AFTER_REFUSALS, refusals), refusals.saturating_add(1), 0),
         false => (nth(&AFTER_OUTAGES, outages), refusals, outages.saturating_add(1)),
     };
-    Setback { error, refusals, outages, retry_at: now + pause.max(demanded.unwrap_or(0).min(LONGEST_WAIT)) }
+    Setback {
+        authority: None,
+        error,
+        refusals,
+        outages,
+        retry_at: now + pause.max(demanded.unwrap_or(0).min(LONGEST_WAIT)),
+    }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 use bramah_balance::key_of;
 use bramah_client::{Client, Error, Guard, Sequencer, TxnOp};
-use bramah_routes::internal::{self, Certificate, Challenge, Record, Renewal};
+use bramah_routes::internal::{self, Certificate, Challenge, Record, Renewal, file_of_further};
 use instant_acme::{
     Account, CertificateIdentifier, ChallengeStatus, ChallengeType, Identifier, NewAccount, NewOrder, Order,
     OrderStatus,
@@ -24,11 +24,20 @@ use crate::store::{Store, chain_of, stored};
 
 /// An order that is still pending after so many seconds is given up.
 const ORDER_LIMIT: u64 = 1_800;
+/// After so many outages in a row, the fault may be this proxy's, and another one gets the lock.
+const OUTAGES_BEFORE_YIELDING: u32 = 3;
+/// Proxies of 0.1.1 order under this lock, whichever authority they have.
+const RELEASED_LOCK: &str = ".lock";
 const MAX_ERROR_CHARS: usize = 1_000;
 
 /// The name of the file with the account at the authority that has this directory.
 pub(super) fn file_of_account(directory: &str) -> String {
     format!(".account-{:016x}", key_of(directory.as_bytes()))
+}
+
+/// The name of the lock whose holder orders from the authority that has this directory.
+pub(super) fn file_of_lock(directory: &str) -> String {
+    format!(".lock-{:016x}", key_of(directory.as_bytes()))
 }
 
 pub(super) struct Orderer<'a> {
@@ -44,6 +53,46 @@ impl Orderer<'_> {
         &self.authority.settings.directory
     }
 
+    fn is_foreign(&self, record: &Record) -> bool {
+        record.authority().is_some_and(|it| it != self.directory())
+    }
+
+    /// The file with this authority's record for a host. No authority writes into that of another.
+    pub(super) fn file_of(&self, host: &str) -> String {
+        let records = self.store.records.load();
+        let further = file_of_further(host, key_of(self.directory().as_bytes()));
+        let is_taken = records.get(host).is_some_and(|record| self.is_foreign(record));
+        if is_taken || records.contains_key(&further) { further } else { host.to_owned() }
+    }
+
+    /// Deletes the errors and the expired certificates of authorities that no proxy has any more.
+    pub(super) async fn forget_abandoned(&self) -> Result<(), Error> {
+        let is_useless = |record: &Record| {
+            self.is_foreign(record)
+                && record.certificate.as_ref().is_none_or(|it| it.not_after <= self.authority.now())
+        };
+        let records = self.store.records.load_full();
+        if !records.values().any(|record| is_useless(record)) {
+            return Ok(());
+        }
+        let locks = self.client.lock_page().below(&*self.store.directory).await?.locks;
+        let is_held = |file: &str| locks.iter().any(|lock| lock.path.ends_with(file));
+        let is_abandoned = |record: &Record| {
+            is_useless(record)
+                && !is_held(RELEASED_LOCK)
+                && !record.authority().is_some_and(|it| is_held(&file_of_lock(it)))
+        };
+        for (file, record) in records.iter() {
+            if is_abandoned(record) {
+                let filed = self.store.get(self.client, file).await?;
+                if filed.record == **record {
+                    self.store.delete(self.client, file, &filed, self.lock).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn due(&self, host: &str, record: &Record, is_listed: bool) -> Option<Task> {
         let now = self.authority.now();
         schedule::due(
@@ -56,11 +105,12 @@ impl Orderer<'_> {
 
     /// Does what is due for a host. What the authority does wrong goes into the record.
     pub(super) async fn step(&self, host: &str, is_listed: bool) -> Result<(), Trouble> {
-        let mut filed = self.store.get(self.client, host).await?;
-        match self.due(host, &filed.record, is_listed) {
+        let file = &self.file_of(host);
+        let mut filed = self.store.get(self.client, file).await?;
+        match self.due(host, &filed.record, is_listed).filter(|_| !self.is_foreign(&filed.record)) {
             None => return Ok(()),
             Some(Task::Forget) => {
-                return Ok(self.store.delete(self.client, host, &filed, self.lock).await.map(drop)?);
+                return Ok(self.store.delete(self.client, file, &filed, self.lock).await.map(drop)?);
             }
             Some(_) => {}
         }
@@ -73,9 +123,12 @@ impl Orderer<'_> {
             (Err(trouble), pause) => self.set_back(host, &mut filed.record, &trouble, pause).await?,
         }
         if filed.record != before {
-            self.store.put(self.client, host, &filed, Some(self.lock)).await?;
+            self.store.put(self.client, file, &filed, Some(self.lock)).await?;
         }
-        Ok(())
+        match filed.record.setback.filter(|it| before.setback.as_ref() != Some(it)) {
+            Some(setback) if setback.outages >= OUTAGES_BEFORE_YIELDING => Err(Trouble::Unreachable),
+            _ => Ok(()),
+        }
     }
 
     async fn set_back(
@@ -91,8 +144,11 @@ impl Orderer<'_> {
         if matches!(trouble, Trouble::UnknownAccount) && self.account.lock().await.take().is_some() {
             self.guarded(TxnOp::set(self.account_path(), "")).await?;
         }
-        let (now, error) =
-            (self.authority.now(), trouble.to_string().chars().take(MAX_ERROR_CHARS).collect());
+        let now = self.authority.now();
+        let mut error: String = trouble.to_string().chars().take(MAX_ERROR_CHARS).collect();
+        if let (Trouble::Unavailable(_), Some(name)) = (trouble, &self.authority.settings.proxy_name) {
+            error += &format!(" (from the proxy on {name})");
+        }
         let setback = schedule::setback(
             record.setback.take(),
             matches!(trouble, Trouble::Refused(_)),
@@ -106,7 +162,7 @@ impl Orderer<'_> {
             retry_in_seconds = setback.retry_at - now,
             "cannot get a certificate"
         );
-        record.setback = Some(setback);
+        record.setback = Some(internal::Setback { authority: Some(self.directory().to_owned()), ..setback });
         Ok(())
     }
 

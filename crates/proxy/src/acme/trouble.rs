@@ -18,6 +18,8 @@ pub(super) enum Trouble {
     Unavailable(String),
     #[error("the authority does not know the account, so a new one is created")]
     UnknownAccount,
+    #[error("the authority stays unavailable, so another proxy may try")]
+    Unreachable,
 }
 
 impl From<instant_acme::Error> for Trouble {

@@ -125,9 +125,12 @@ struct Resets {
     in_flight: AtomicU64,
 }
 
-/// How many requests a client may begin and give up in one window before their proportion matters.
-const FREE_RESETS: u64 = 100;
-const RESET_WINDOW: Duration = Duration::from_secs(1);
+/// How many requests a client may begin and give up in one window before their proportion matters. The connection then
+/// gets GOAWAY, and its requests finish.
+const FREE_RESETS: u64 = 1_000;
+/// A client that gives up so many has ignored that, and its connection is closed.
+const MOST_RESETS: u64 = 1_500;
+const RESET_WINDOW: Duration = Duration::from_secs(10);
 
 /// A client with shorter pauses is busy, and its connection keeps its buffers.
 const REST_AFTER: Duration = Duration::from_millis(500);
@@ -169,7 +172,7 @@ impl ConnectionState {
         }
     }
 
-    /// The proxy drains.
+    /// Ends the connection once its requests have finished.
     pub(crate) fn drain(&self) {
         self.drains.store(true, Relaxed);
         self.waker.wake();
@@ -295,13 +298,16 @@ impl ConnectionState {
             return;
         }
         let resets = &self.resets;
-        if now.nanos() >= resets.until.load(Relaxed) && !self.is_flooded() {
+        if now.nanos() >= resets.until.load(Relaxed) && !self.gives_up_more_than(FREE_RESETS) {
             resets.until.store((now + RESET_WINDOW).nanos(), Relaxed);
             resets.count.store(0, Relaxed);
             resets.begun.store(self.requests(), Relaxed);
             resets.in_flight.store((in_flight - 1).into(), Relaxed);
         }
         resets.count.fetch_add(1, Relaxed);
+        if self.gives_up_more_than(FREE_RESETS) {
+            self.drain();
+        }
     }
 
     /// How many requests have begun.
@@ -357,9 +363,13 @@ impl ConnectionState {
 
     /// Whether the client gives up most of its requests (HTTP/2's *rapid reset*, CVE-2023-44487).
     pub(crate) fn is_flooded(&self) -> bool {
+        self.gives_up_more_than(MOST_RESETS)
+    }
+
+    fn gives_up_more_than(&self, allowed: u64) -> bool {
         let Resets { count, begun, in_flight, .. } = &self.resets;
         let given_up = count.load(Relaxed).saturating_sub(in_flight.load(Relaxed));
-        given_up > FREE_RESETS && given_up * 2 > self.requests() - begun.load(Relaxed)
+        given_up > allowed && given_up * 2 > self.requests() - begun.load(Relaxed)
     }
 
     /// The time limit that this connection exceeds, if any.

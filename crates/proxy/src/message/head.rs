@@ -92,20 +92,9 @@ impl TryFrom<Authority> for Host {
 
 /// Checks a request's head, and returns its host. `before` is the host of the connection's previous request. Most of
 /// the time it is the same, and need not be parsed again.
-pub(crate) fn check(
-    head: &request::Parts,
-    present: PresentHeaders,
-    longest_body: u64,
-    before: &mut Option<Host>,
-) -> Result<Host, HeadError> {
+pub(crate) fn check(head: &request::Parts, before: &mut Option<Host>) -> Result<Host, HeadError> {
     if head.method == Method::CONNECT {
         return Err(HeadError::Connect);
-    }
-    if present.content_length {
-        let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-        if length.is_some_and(|length: u64| length > longest_body) {
-            return Err(HeadError::TooLong);
-        }
     }
     let mut hosts = head.headers.get_all(HOST).iter();
     let host = hosts.next();
@@ -133,6 +122,21 @@ pub(crate) fn check(
         (None, None) if head.version == Version::HTTP_10 => Authority::from_static("localhost").try_into(),
         (None, None) => Err(HeadError::NoHost),
     }
+}
+
+/// Refuses a body that is announced as too long.
+pub(crate) fn check_length(
+    head: &request::Parts,
+    present: PresentHeaders,
+    longest_body: u64,
+) -> Result<(), HeadError> {
+    if present.content_length {
+        let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        if length.is_some_and(|length: u64| length > longest_body) {
+            return Err(HeadError::TooLong);
+        }
+    }
+    Ok(())
 }
 
 /// The protocol that an HTTP/1.1 request wants to upgrade to.
@@ -350,7 +354,7 @@ mod tests {
                 .header("upgrade", "foo")
                 .header("x-kept", "1")
         });
-        let authority = check(&head, PresentHeaders::among(&head.headers), 10, &mut None).unwrap();
+        let authority = check(&head, &mut None).unwrap();
         prepared(&mut head, &authority, false);
         let mut names: Vec<&str> = head.headers.keys().map(HeaderName::as_str).collect();
         names.sort_unstable();
@@ -437,7 +441,7 @@ mod tests {
         let mut before = None;
         for name in ["a", "a", "A", "b"] {
             let head = head(|head| head.uri(format!("http://{name}/")).version(Version::HTTP_2));
-            assert_eq!(check(&head, PresentHeaders::default(), 10, &mut before).unwrap().header, name);
+            assert_eq!(check(&head, &mut before).unwrap().header, name);
         }
     }
 
@@ -450,8 +454,7 @@ mod tests {
                 }
                 head.uri(uri).version(version)
             });
-            check(&head, PresentHeaders::among(&head.headers), 10, &mut None)
-                .map(|host| host.authority.to_string())
+            check(&head, &mut None).map(|host| host.authority.to_string())
         };
         use HeadError::{HostInvalid, Hosts, NoHost};
         assert_eq!(with("/", Version::HTTP_11, &["a"]).unwrap(), "a");

@@ -92,7 +92,7 @@ pub(crate) fn address_text(client: IpAddr) -> HeaderValue {
 pub(crate) struct Forwarded {
     chain: HeaderValue,
     proto: HeaderValue,
-    host: HeaderValue,
+    pub(crate) host: HeaderValue,
     pub(crate) real_ip: Option<HeaderValue>,
 }
 

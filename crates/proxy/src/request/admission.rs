@@ -60,6 +60,7 @@ pub(super) async fn admit(
             .user(&written.basic_auth, head.headers.get(AUTHORIZATION))
             .await
             .map_err(busy)?;
+        in_flight.entry.iter_mut().for_each(|entry| entry.user.clone_from(&user));
         let user = user.and_then(|user| HeaderValue::from_bytes(user.as_bytes()).ok()).ok_or_else(|| {
             let challenge = HeaderValue::from_static("Basic realm=\"restricted\", charset=\"UTF-8\"");
             ErrorResponse::new(StatusCode::UNAUTHORIZED, "sign in with your name and password")
@@ -98,7 +99,10 @@ fn question<'a>(
     let (mut head, ()) = http::Request::new(()).into_parts();
     (head.method, head.uri, head.headers) = (Method::GET, auth.path.clone().into(), asked.headers.clone());
     let present = PresentHeaders::among(&head.headers);
-    let forwarded = head::prepare(&mut head, present, host, caller.origin());
+    let mut forwarded = head::prepare(&mut head, present, host, caller.origin());
+    // The service chooses its rule by the host, and a trusted balancer may pass on what a client claims.
+    forwarded.host = host.header.clone();
+    head.headers.remove(http::header::FORWARDED);
     head::for_http1(&mut head, present, host);
     vouch(&auth.copy_headers, HeaderMap::new(), &mut head.headers);
     head.headers.remove(CONTENT_LENGTH);

@@ -73,6 +73,10 @@ impl InFlight {
         self.entry.iter_mut().for_each(|entry| entry.status = Some(status.as_u16()));
     }
 
+    pub(crate) fn failed(&mut self, why: impl std::fmt::Display) {
+        self.entry.iter_mut().for_each(|entry| entry.error = Some(why.to_string()));
+    }
+
     pub(crate) fn passed_on(&mut self, bytes: usize) {
         self.entry.iter_mut().for_each(|entry| entry.bytes += bytes as u64);
     }
@@ -86,6 +90,9 @@ impl InFlight {
 impl Drop for InFlight {
     fn drop(&mut self) {
         self.client.state.end(self.answered);
+        if self.entry.as_ref().is_some_and(|it| !it.complete && it.error.is_none() && it.status.is_none()) {
+            self.failed("the client went away before the response");
+        }
         if let Some((entry, log)) = self.entry.take().zip(self.client.worker.shared.access_log.as_ref()) {
             log.write(entry);
         }

@@ -34,7 +34,7 @@ fn is_text(headers: &HeaderMap) -> bool {
 
 /// Compresses a response if that helps, and the client `accepts` it.
 pub(super) fn apply(response: Response<ResponseBody>, accepts: bool) -> Response<ResponseBody> {
-    let (mut head, body) = response.into_parts();
+    let (mut head, mut body) = response.into_parts();
     let headers = &mut head.headers;
     let lists = |headers: &HeaderMap, name: HeaderName, word| {
         headers.get_all(name).iter().any(|value| contains(value, word))
@@ -63,6 +63,9 @@ pub(super) fn apply(response: Response<ResponseBody>, accepts: bool) -> Response
     if let Some(weak) = strong.and_then(|tag| HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat()).ok())
     {
         headers.insert(ETAG, weak);
+    }
+    if let ResponseBody::Relayed(relayed) = &mut body {
+        relayed.is_compressed = true;
     }
     Response::from_parts(head, ResponseBody::Compressed(Box::new(Gzip::new(body))))
 }

@@ -99,7 +99,10 @@ async fn open(worker: &Worker, tcp: TcpStream, tls: Option<TlsAcceptor>) -> Opti
             client.shutdown().await.ok()?;
             return None;
         }
-        Some(tls) => Stream::Tls(Box::new(TlsStream::Server(tls.accept(tcp).await.ok()?))),
+        Some(tls) => {
+            let secured = tls.accept(tcp).await.inspect_err(|error| note_failed_handshake(worker, error));
+            Stream::Tls(Box::new(TlsStream::Server(secured.ok()?)))
+        }
         None => Stream::Plain(tcp),
     };
     if matches!(stream, Stream::Tls(_)) {
@@ -115,6 +118,14 @@ async fn open(worker: &Worker, tcp: TcpStream, tls: Option<TlsAcceptor>) -> Opti
     }
     let is_h2 = prefix == PREFACE;
     Some((stream, prefix, is_h2))
+}
+
+/// A health check that only connects is not counted.
+fn note_failed_handshake(worker: &Worker, error: &std::io::Error) {
+    if error.kind() == std::io::ErrorKind::InvalidData {
+        worker.counts().handshakes_failed.fetch_add(1, Relaxed);
+        tracing::debug!(%error, "a TLS handshake has failed");
+    }
 }
 
 /// The first byte of TLS (RFC 8446 §5.1). No HTTP request begins with it.
@@ -232,9 +243,6 @@ const PARSER_HEADERS: usize = 100;
 
 /// How much of each request's body a client may send before the instance takes it.
 const WINDOW: u32 = 256 * 1024;
-/// The limit on streams that the client has reset and that were not removed yet. More of them are an attack
-/// (CVE-2023-44487).
-const PENDING_RESETS: usize = 20;
 /// The limit on resets by the proxy because of errors of the client (CVE-2025-8671).
 const OWN_RESETS: usize = 256;
 /// How much may wait to be sent on each stream.
@@ -255,7 +263,8 @@ fn http2_builder(settings: &Settings) -> http2::Builder<BoxingExecutor> {
         // This detects a client that has disappeared, and its requests end.
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
-        .max_pending_accept_reset_streams(PENDING_RESETS)
+        // After a stall of the line, a page's requests arrive together with their cancellations. More are an attack (CVE-2023-44487).
+        .max_pending_accept_reset_streams(settings.limits.streams.max(1_000) as usize)
         .max_local_error_reset_streams(OWN_RESETS);
     http
 }

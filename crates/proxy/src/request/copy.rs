@@ -7,6 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::websocket::{GOING_AWAY, Position};
 use crate::leadership::gate::Gate;
 
 const READ_BYTES: usize = 32 * 1024;
@@ -19,6 +20,10 @@ pub(super) struct Direction {
     has_read_end: bool,
     pub(super) has_ended: bool,
     pub(super) bytes: u64,
+    /// Where the sender is, if it is a WebSocket server.
+    pub(super) frames: Option<Position>,
+    /// Whether to close that WebSocket after the present frame.
+    pub(super) goes_away: bool,
 }
 
 fn pass(gate: &mut Gate, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -27,8 +32,10 @@ fn pass(gate: &mut Gate, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
 
 impl Direction {
     /// Begins with bytes that were read already.
-    pub(super) fn holding(held: Vec<u8>) -> Self {
-        Direction { held, ..Direction::default() }
+    pub(super) fn holding(held: Vec<u8>, is_websocket: bool) -> Self {
+        let mut frames = is_websocket.then_some(Position::Opcode);
+        frames.iter_mut().for_each(|position| position.advance(&held));
+        Direction { held, frames, ..Direction::default() }
     }
 
     /// Copies until the end has been passed on.
@@ -42,18 +49,23 @@ impl Direction {
         let mut room = [MaybeUninit::uninit(); READ_BYTES];
         while !self.has_ended {
             ready!(pass(gate, cx))?;
+            let wanted = self.frames.filter(|_| self.goes_away).map_or(READ_BYTES, Position::rest_of_frame);
             if !self.held.is_empty() {
                 let held = std::mem::take(&mut self.held);
                 ready!(self.write(&held, to, cx))?;
             } else if self.has_read_end {
                 ready!(Pin::new(&mut *to).poll_shutdown(cx))?;
                 self.has_ended = true;
+            } else if wanted == 0 {
+                self.held = GOING_AWAY.into();
+                self.has_read_end = true;
             } else {
-                let mut read = ReadBuf::uninit(&mut room);
+                let mut read = ReadBuf::uninit(&mut room[..wanted.min(READ_BYTES)]);
                 if Pin::new(&mut *from).poll_read(cx, &mut read)?.is_pending() {
                     self.is_unflushed = self.is_unflushed && Pin::new(&mut *to).poll_flush(cx)?.is_pending();
                     return Poll::Pending;
                 }
+                self.frames.iter_mut().for_each(|position| position.advance(read.filled()));
                 // After the read, so that what passes was sent while the instance led.
                 match read.filled() {
                     [] => self.has_read_end = true,

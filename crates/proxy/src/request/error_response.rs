@@ -20,6 +20,8 @@ const METHODS: &str = "GET, HEAD, POST, PUT, DELETE, PATCH, OPTIONS, TRACE";
 pub(crate) struct ErrorResponse {
     pub(crate) status: StatusCode,
     pub(crate) reason: String,
+    /// For the access log: what the client must not learn.
+    pub(crate) cause: Option<Box<str>>,
     /// A header that says what to do.
     advice: Option<Box<(HeaderName, HeaderValue)>>,
     /// Whether the connection must end, because what follows on it can't be trusted.
@@ -28,11 +30,15 @@ pub(crate) struct ErrorResponse {
 
 impl ErrorResponse {
     pub(crate) fn new(status: StatusCode, reason: impl ToString) -> Self {
-        ErrorResponse { status, reason: reason.to_string(), advice: None, close: false }
+        ErrorResponse { status, reason: reason.to_string(), cause: None, advice: None, close: false }
     }
 
     pub(crate) fn with(self, name: HeaderName, value: HeaderValue) -> Self {
         ErrorResponse { advice: Some(Box::new((name, value))), ..self }
+    }
+
+    pub(crate) fn because(self, cause: impl ToString) -> Self {
+        ErrorResponse { cause: Some(cause.to_string().into()), ..self }
     }
 
     /// Trying again in a second may help.

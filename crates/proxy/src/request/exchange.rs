@@ -56,11 +56,13 @@ pub(crate) fn handle(
         let present = PresentHeaders::among(&head.headers);
         let grpc = head::is_grpc(&head.headers, present);
         let (version, begun) = (head.version, Instant::now());
-        in_flight.entry.iter_mut().for_each(|entry| entry.request = Some(access_log::Request::of(&head)));
+        in_flight
+            .entry
+            .iter_mut()
+            .for_each(|entry| entry.request = Some(access_log::Request::of(&head, client.tls)));
         let (mut matched, mut caller, mut accepts_gzip) = (None, None, false);
         let own_answer = 'own: {
-            let longest = client.worker.shared.settings.limits.body_bytes;
-            let checked = || Ok(head::check(&head, present, longest, &mut client.host.lock())?);
+            let checked = || Ok(head::check(&head, &mut client.host.lock())?);
             let host = match framing_error.map_or_else(checked, |error| Err(ErrorResponse::from(error))) {
                 Ok(host) => host,
                 Err(error) => break 'own Err(error),
@@ -70,15 +72,20 @@ pub(crate) fn handle(
             {
                 break 'own Ok(text_response(StatusCode::OK, answer));
             }
-            let (route, rest) = match client.router.find(host.name(), head.uri.path()) {
-                Ok((route, rest)) => (&**matched.insert(route), rest.len()),
-                Err(miss) => break 'own Err(miss.into()),
-            };
+            let (route, rest) =
+                match client.router.find(&head.method, host.name(), head.uri.path(), &head.headers) {
+                    Ok((route, rest)) => (&**matched.insert(route), rest.len()),
+                    Err(miss) => break 'own Err(miss.into()),
+                };
             let caller = &*caller.insert(Caller::of(&client, route, &host, &mut head.headers));
             if let Some(entry) = &mut in_flight.entry {
                 entry.route = route.counts.is_some().then(|| Arc::clone(&route.written.name));
                 (entry.client, entry.request_id) =
                     (Some(caller.address.to_canonical()), caller.request_id().cloned());
+            }
+            let longest = route.written.max_body.unwrap_or(client.worker.shared.settings.limits.body_bytes);
+            if let Err(error) = head::check_length(&head, present, longest) {
+                break 'own Err(error.into());
             }
             if let Some(port) =
                 client.worker.shared.https_port.filter(|_| !caller.is_secure && !route.written.allow_http)
@@ -97,6 +104,7 @@ pub(crate) fn handle(
                         (vouched, cookies) = (Some(Box::new(headers)), set)
                     }
                     Ok(Verdict::Refused(answer)) => {
+                        in_flight.failed("the service of forward_auth has refused it");
                         let response =
                             relay(&client, route, *answer, (in_flight, BodyProgress::new()), grpc, version);
                         let response = for_method(&head.method, response);
@@ -142,17 +150,34 @@ pub(crate) fn handle(
                 in_flight.answer_begins(StatusCode::SWITCHING_PROTOCOLS);
                 tunnel::begin(&client, upgrade, upstream, in_flight.entry.take(), route.times.stream_idle)
             } else {
-                relay(&client, route, upstream, (in_flight, progress), grpc, version)
+                let mut response = relay(&client, route, upstream, (in_flight, progress), grpc, version);
+                mark_event_stream(&client, &head.method, &mut response);
+                response
             };
             return Ok(finish(&client, Some((route, caller)), response, (version, accepts_gzip), begun));
         };
-        let response =
-            own_answer.unwrap_or_else(|error| error_response(&client, matched.as_deref(), error, grpc));
+        let response = own_answer.unwrap_or_else(|error| {
+            in_flight.failed(error.cause.as_deref().unwrap_or(&error.reason));
+            error_response(&client, matched.as_deref(), error, grpc)
+        });
         let response = for_method(&head.method, response);
         in_flight.answer_begins(response.status());
         in_flight.passed_on(response.body().size_hint().lower() as usize);
         in_flight.answer_ends(true);
         Ok(finish(&client, matched.as_deref().zip(caller.as_ref()), response, (version, accepts_gzip), begun))
+    }
+}
+
+/// Lets an event stream end when the proxy stops, since its client reconnects. The stream that answers a POST cannot be resumed,
+/// and ends by itself.
+fn mark_event_stream(client: &Client, method: &Method, response: &mut Response<ResponseBody>) {
+    let is_events = |kind: &http::HeaderValue| kind.as_bytes().starts_with(b"text/event-stream");
+    if response.body().size_hint().exact().is_none()
+        && method == Method::GET
+        && response.headers().get(http::header::CONTENT_TYPE).is_some_and(is_events)
+        && let ResponseBody::Relayed(relayed) = response.body_mut()
+    {
+        relayed.early_end = Some(Box::pin(client.worker.shared.streams_end.clone().cancelled_owned()));
     }
 }
 
@@ -273,7 +298,7 @@ fn prepare<'a>(
     }
     let limits = BodyLimits {
         // A gRPC stream may last for days, and its server limits each message.
-        longest: if grpc { u64::MAX } else { limits.body_bytes },
+        longest: route.written.max_body.unwrap_or(if grpc { u64::MAX } else { limits.body_bytes }),
         kept: shared.settings.retries.kept_body,
         idle: route.times.stream_idle,
     };
@@ -374,6 +399,8 @@ fn relay(
         outcome: if failed { Outcome::Failure } else { Outcome::Success },
         grpc: grpc.then_some(failures),
         held: None,
+        early_end: None,
+        is_compressed: false,
         in_flight,
         recipient: Recipient::new(version, &client.state),
     };

@@ -67,7 +67,7 @@ pub(crate) async fn forward(
     let shared = &client.worker.shared;
     let mut now = shared.clock.at(begun.into_std());
     let (directory, mut again) =
-        choose(plan, now).ok_or_else(|| no_instance(&client.worker, PickError::NoInstances))?;
+        choose(plan, now).ok_or_else(|| no_instance(&client.worker, plan, PickError::NoInstances))?;
     directory.budget.earn(now);
     let mut failures: Option<FailedTries<'_>> = None;
     loop {
@@ -75,7 +75,7 @@ pub(crate) async fn forward(
             failures.as_ref().map_or((directory, &[][..]), |it| (it.directory, &it.tried));
         let picked = again.take().map_or_else(|| directory.pick(now, plan.key, avoid), Ok);
         let (call, endpoint) =
-            picked.map_err(|error| no_instance(&client.worker, directory.explain(error)))?;
+            picked.map_err(|error| no_instance(&client.worker, plan, directory.explain(error)))?;
         in_flight.sent_to(&endpoint);
         let mut active_call = ActiveCall::new(call, Arc::clone(&endpoint), Arc::clone(&client.worker));
         let sent = {
@@ -121,10 +121,10 @@ pub(crate) fn is_retry_free(worker: &Worker, directory: &Directory, tried: &[Arc
         && directory.has_untried(tried)
 }
 
-fn no_instance(worker: &Worker, error: impl Display) -> ErrorResponse {
+fn no_instance(worker: &Worker, plan: &Plan<'_>, error: impl Display) -> ErrorResponse {
     worker.counts().no_instance.fetch_add(1, Relaxed);
-    worker.failure_log.report(worker.clock().now(), None, error);
-    ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, UNREACHABLE).retry_later()
+    worker.failure_log.report_in_route(worker.clock().now(), &plan.route.written.name, None, &error);
+    ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, UNREACHABLE).retry_later().because(error)
 }
 
 fn body_failed(error: RequestBodyError) -> ErrorResponse {
@@ -254,7 +254,7 @@ impl<'a> FailedTries<'a> {
         }
         let replayable = body.is_none_or(|body| body.lock().can_replay());
         if !failure.safe || !replayable {
-            return Err(self.give_up(&instance, failure));
+            return Err(self.give_up(plan, &instance, failure));
         }
         if is_unsent && Instant::now() < self.ends && is_retry_free(&self.worker, self.directory, &self.tried)
         {
@@ -267,7 +267,7 @@ impl<'a> FailedTries<'a> {
                 if why == GiveUp::Budget {
                     self.worker.counts().retries_denied.fetch_add(1, Relaxed);
                 }
-                return Err(self.give_up(&instance, failure));
+                return Err(self.give_up(plan, &instance, failure));
             }
         };
         let pause = retry.begin.since(shared.clock.now());
@@ -294,9 +294,14 @@ impl<'a> FailedTries<'a> {
         }
     }
 
-    fn give_up(&self, instance: &str, failure: Failure) -> ErrorResponse {
-        self.worker.failure_log.report(self.worker.clock().now(), Some(instance), &failure.reason);
-        failure.response()
+    fn give_up(&self, plan: &Plan<'_>, instance: &str, failure: Failure) -> ErrorResponse {
+        self.worker.failure_log.report_in_route(
+            self.worker.clock().now(),
+            &plan.route.written.name,
+            Some(instance),
+            &failure.reason,
+        );
+        failure.response().because(&failure.reason)
     }
 }
 

@@ -10,6 +10,7 @@ mod routing;
 mod compression;
 pub(crate) mod forward;
 mod admission;
+mod websocket;
 mod copy;
 pub(crate) mod tunnel;
 pub(crate) mod tcp;

@@ -9,6 +9,7 @@ use bramah_routes::FailureStatuses;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, StatusCode, Version};
 use http_body::{Body, Frame, SizeHint};
+use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::client::InFlight;
 use super::gzip::Gzip;
@@ -44,6 +45,10 @@ pub(crate) struct RelayedBody {
     pub(crate) grpc: Option<FailureStatuses>,
     /// What has come while the gate of the call was closed.
     pub(crate) held: Option<Box<Next>>,
+    /// For an event stream: ready once the proxy ends these.
+    pub(crate) early_end: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
+    /// Its bytes are counted after the compression.
+    pub(crate) is_compressed: bool,
     pub(crate) in_flight: InFlight,
     pub(crate) recipient: Recipient,
 }
@@ -112,6 +117,7 @@ impl RelayedBody {
         if let Some(call) = self.call.take() {
             call.broken(&error);
         }
+        self.in_flight.failed(&error);
         self.in_flight.answer_ends(false);
         Poll::Ready(Some(Err(error)))
     }
@@ -142,10 +148,19 @@ impl Body for ResponseBody {
                 let polled = gzip.poll_frame(cx);
                 if let ResponseBody::Relayed(relayed) = &mut gzip.inner {
                     relayed.recipient.holds_data(polled.is_ready());
+                    if let Poll::Ready(Some(Ok(frame))) = &polled {
+                        relayed.in_flight.passed_on(frame.data_ref().map_or(0, Bytes::len));
+                    }
                 }
                 return polled;
             }
         };
+        if relayed.early_end.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_ready()) {
+            // The connection to the instance is in the middle of a response, and must not be used again.
+            relayed.call = None;
+            relayed.end();
+            return Poll::Ready(None);
+        }
         let polled = relayed
             .held
             .take()
@@ -172,7 +187,9 @@ impl Body for ResponseBody {
             Some(Ok(frame)) => {
                 relayed.idle.moved();
                 relayed.request.upgrade().into_iter().for_each(|body| body.lock().answer_moved());
-                relayed.in_flight.passed_on(frame.data_ref().map_or(0, Bytes::len));
+                if !relayed.is_compressed {
+                    relayed.in_flight.passed_on(frame.data_ref().map_or(0, Bytes::len));
+                }
                 relayed.recipient.holds_data(true);
                 if frame
                     .trailers_ref()

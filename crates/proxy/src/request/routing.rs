@@ -46,7 +46,8 @@ pub(super) fn rewrite_location(
         .find_map(|scheme| location.strip_prefix(scheme)?.strip_prefix(host.header.to_str().ok()?));
     let inner =
         Some(absolute.unwrap_or(location)).filter(|path| path.starts_with('/') && !path.starts_with("//"))?;
-    let found = router.find(host.name(), inner.split(['?', '#']).next()?);
+    let found =
+        router.find(&http::Method::GET, host.name(), inner.split(['?', '#']).next()?, &HeaderMap::new());
     if found
         .is_ok_and(|(other, _)| !other.written.path.is_empty() && other.written.name != route.written.name)
     {

@@ -9,6 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
+use super::copy::Direction;
 use super::forward::is_retry_free;
 use super::tunnel::{copy_both_ways, log};
 use crate::access_log::Entry;
@@ -59,7 +60,8 @@ pub(crate) async fn serve(
             .stream_timeout
             .or((!shared.options.keep_quiet_tcp).then_some(route.times.stream_idle));
         let client = ClientStream::new(stream, Arc::clone(&state));
-        copy_both_ways((client, &state), (instance, active_call), Vec::new(), idle, &mut entry).await;
+        copy_both_ways((client, &state), (instance, active_call), Direction::default(), idle, &mut entry)
+            .await;
     }
     log(&worker, entry);
 }

@@ -26,6 +26,9 @@ use crate::upstream::http1;
 use crate::upstream::response_body::UpstreamBody;
 use crate::worker::Worker;
 
+/// How long a client has to answer the Close frame of a proxy that stops.
+const CLOSE_WITHIN: Duration = Duration::from_millis(500);
+
 /// The instance has accepted an upgrade: the connections to it and to the client become a tunnel.
 pub(crate) fn begin(
     client: &Arc<Client>,
@@ -39,6 +42,7 @@ pub(crate) fn begin(
     client.state.begin_tunnel();
     let worker = &client.worker;
     let protocol = response.headers().get(header::UPGRADE).cloned();
+    let is_websocket = protocol.as_ref().is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"websocket"));
     let (mut head, body) = response.into_parts();
     head::remove_hop_by_hop(&mut head.headers);
     head.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
@@ -49,7 +53,7 @@ pub(crate) fn begin(
     if let (Some(upgrade), UpstreamBody::Http1(body)) = (upgrade, body) {
         let client = Arc::clone(client);
         tokio::spawn(async move {
-            tunnel(&client, upgrade, body, active_call, idle, &mut entry).await;
+            tunnel(&client, upgrade, body, is_websocket, active_call, idle, &mut entry).await;
             log(&client.worker, entry);
         });
     }
@@ -66,6 +70,7 @@ async fn tunnel(
     client: &Client,
     upgrade: OnUpgrade,
     body: http1::IncomingBody,
+    is_websocket: bool,
     active_call: ActiveCall,
     idle: Duration,
     entry: &mut Option<Box<Entry>>,
@@ -77,25 +82,26 @@ async fn tunnel(
     copy_both_ways(
         (TokioIo::new(upgraded), &client.state),
         (instance, active_call),
-        first.into(),
+        Direction::holding(first.into(), is_websocket),
         Some(idle),
         entry,
     )
     .await;
 }
 
-/// Copies in both directions until both have ended, nothing moves any more, or the call is cut. Then it ends the call. The instance
-/// has sent the `first` bytes already.
+/// Copies in both directions until both have ended, nothing moves any more, or the call is cut. Then it ends the call. `down` is
+/// the direction towards the client.
 pub(super) async fn copy_both_ways(
     (mut client, state): (impl AsyncRead + AsyncWrite + Unpin, &ConnectionState),
     (mut instance, mut call): (impl AsyncRead + AsyncWrite + Unpin, ActiveCall),
-    first: Vec<u8>,
+    mut down: Direction,
     idle: Option<Duration>,
     entry: &mut Option<Box<Entry>>,
 ) {
     let worker = Arc::clone(&call.worker);
-    let (mut stage, mut up, mut down) =
-        (worker.shared.stage.subscribe(), Direction::default(), Direction::holding(first));
+    let mut stage = worker.shared.stage.subscribe();
+    let mut up = Direction::default();
+    let is_websocket = down.frames.is_some();
     // Nothing notices that a side which has closed its half is gone, so the rest always has a limit.
     for (open, limit) in [(1, idle), (0, idle.or(Some(worker.shared.settings.times.stream_idle)))] {
         let copying = poll_fn(|cx| {
@@ -112,7 +118,19 @@ pub(super) async fn copy_both_ways(
                 break;
             }
             () = reached(&mut stage, Stage::Stopped) => break,
+            () = worker.shared.streams_end.cancelled(), if is_websocket => {
+                down.goes_away = true;
+                break;
+            }
         }
+    }
+    if down.goes_away {
+        // The client answers with a Close frame of its own, which tells the instance.
+        let closing = poll_fn(|cx| {
+            std::task::ready!(down.poll(&mut instance, &mut client, &mut call.gate, cx))?;
+            up.poll(&mut client, &mut instance, &mut call.gate, cx)
+        });
+        let _ = timeout(CLOSE_WITHIN, closing).await;
     }
     let is_complete = up.has_ended && down.has_ended;
     entry.iter_mut().for_each(|entry| (entry.bytes, entry.complete) = (down.bytes, is_complete));

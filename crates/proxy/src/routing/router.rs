@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
 use bramah_routes::{Backend, ErrorPages, FailureStatuses, Miss, Route, Table, Target, TargetTls};
+use http::{HeaderMap, Method};
 
 use crate::metrics::RouteFigures;
 use crate::routing::active_route::ActiveRoute;
@@ -63,9 +64,18 @@ impl Router {
     }
 
     /// The route of a request, and what follows its prefix in the path.
-    pub(crate) fn find<'a>(&self, host: &str, path: &'a str) -> Result<(Arc<ActiveRoute>, &'a str), Miss> {
+    pub(crate) fn find<'a>(
+        &self,
+        method: &Method,
+        host: &str,
+        path: &'a str,
+        headers: &HeaderMap,
+    ) -> Result<(Arc<ActiveRoute>, &'a str), Miss> {
         let routes = self.routes.load();
-        routes.table.find(host, path).map(|found| (Arc::clone(&routes.active[found.index]), found.rest))
+        routes
+            .table
+            .find_request(method, host, path, headers)
+            .map(|found| (Arc::clone(&routes.active[found.index]), found.rest))
     }
 
     /// The route of a proxy without a table, which stays the same.

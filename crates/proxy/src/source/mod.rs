@@ -23,7 +23,7 @@ use self::known::{Compiler, Known};
 pub use self::leaders::StrictLeader;
 use self::state::Saved;
 pub use self::wanted::{SourceError, SourceOptions, Wanted};
-use crate::acme::Authority;
+use crate::acme::{Authority, LETS_ENCRYPT};
 use crate::registry::{self, ResolvedNames};
 use crate::routing::catalog::{Catalog, Condition};
 use crate::store::Store;
@@ -250,8 +250,9 @@ async fn certificates(
         }
     };
     let opening = tokio::task::spawn_blocking(move || {
+        let preferred = acme.as_ref().map_or(LETS_ENCRYPT, |acme| &acme.directory).to_owned();
         let authority = acme.map(Authority::new).transpose().map_err(|error| error.to_string())?;
-        Ok((Some(Arc::new(Store::open(&table, key, state.as_deref()))), authority))
+        Ok((Some(Arc::new(Store::open(&table, &preferred, key, state.as_deref()))), authority))
     });
     opening.await.map_err(|error| error.to_string()).flatten().map_err(SourceError::Certificates)
 }

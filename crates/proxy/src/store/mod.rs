@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bramah_client::{Client, Error, Guard, Sequencer, TxnOp};
-use bramah_routes::internal::{Record, certificates_of, is_record};
+use bramah_routes::internal::{Record, certificates_of, is_record, name_in};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -51,7 +51,7 @@ pub(crate) struct Store {
     pub(crate) has_foreign_certificate: AtomicBool,
     pub(crate) has_foreign_account: AtomicBool,
     pub(crate) is_state_failing: AtomicBool,
-    /// The hosts that are to get a certificate by ACME, and have no valid one.
+    /// The hosts that need a certificate, and have no valid one.
     pub(crate) missing: AtomicU64,
     shelf: Mutex<Shelf>,
     /// The revision at which each record was written.
@@ -62,9 +62,10 @@ pub(crate) struct Store {
 
 impl Store {
     /// It begins with what the state folder has. Blocks.
-    pub(crate) fn open(table: &str, key: StoreKey, state: Option<&Path>) -> Store {
+    pub(crate) fn open(table: &str, authority: &str, key: StoreKey, state: Option<&Path>) -> Store {
         let (shelf, foreign) = Shelf::load(
             state.map(|folder| folder.join(format!("certificates-{table}.json"))),
+            authority,
             &key,
             time_of_day(),
         );
@@ -227,7 +228,14 @@ impl Store {
         let answer = |record: &Record| {
             Some(record.order.as_ref()?.challenge.as_ref().filter(|it| it.token == token)?.answer.clone())
         };
-        if let Some(known) = self.records.load().get(host).and_then(|record| answer(record)) {
+        let records = self.records.load_full();
+        // An order is stored one step before its challenge, so its file is known.
+        let further = records
+            .range(format!(".{host}@")..)
+            .map(|(file, _)| file.as_str())
+            .take_while(|file| name_in(file) == host);
+        let files = Vec::from_iter(further.chain([host]));
+        if let Some(known) = files.iter().find_map(|file| answer(records.get(*file)?)) {
             return Some(known);
         }
         let turn = {
@@ -237,6 +245,13 @@ impl Store {
             turn
         };
         tokio::time::sleep_until(turn).await;
-        answer(&timeout(ASK_LIMIT, self.get(self.client.get()?, host)).await.ok()?.ok()?.record)
+        for file in files {
+            if let Some(found) =
+                answer(&timeout(ASK_LIMIT, self.get(self.client.get()?, file)).await.ok()?.ok()?.record)
+            {
+                return Some(found);
+            }
+        }
+        None
     }
 }

@@ -14,7 +14,7 @@ use rustls::crypto::ring::default_provider;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::certificates::{Facts, Presented};
+use crate::certificates::{Facts, Issuer, Presented};
 
 /// The secret with which the proxies of a table encrypt the private keys that they keep in the cell.
 #[derive(Clone)]
@@ -59,7 +59,7 @@ impl StoreKey {
             (chain_of(certificate)?, PrivateKeyDer::try_from(self.open(&certificate.key)?).ok()?);
         let facts = Facts::of(chain.first()?)?;
         let resolver = SingleCertAndKey::from(CertifiedKey::from_der(chain, key, &default_provider()).ok()?);
-        Some(Presented { resolver: Arc::new(resolver), facts, file: None, is_ordered })
+        Some(Presented { resolver: Arc::new(resolver), facts, file: None, is_ordered, issuer: Issuer::Own })
     }
 }
 

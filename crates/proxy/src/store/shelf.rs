@@ -5,10 +5,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bramah_routes::internal::Record;
+use bramah_routes::internal::{Record, name_in};
 
 use super::sealing::StoreKey;
-use crate::certificates::{ByName, Presented};
+use crate::certificates::{ByName, Issuer, Presented};
 use crate::private_file;
 
 pub(crate) type Records = BTreeMap<String, Arc<Record>>;
@@ -17,13 +17,20 @@ pub(crate) type Records = BTreeMap<String, Arc<Record>>;
 pub(super) struct Shelf {
     kept: BTreeMap<String, (Arc<Record>, Arc<Presented>)>,
     file: Option<PathBuf>,
+    /// The directory of the authority that the proxy prefers.
+    authority: String,
     /// The file lacks a change.
     is_unsaved: bool,
 }
 
 impl Shelf {
     /// A damaged file is only reported, because the cell has everything. Also returns what [`Shelf::take`] does.
-    pub(super) fn load(file: Option<PathBuf>, key: &StoreKey, now: u64) -> (Shelf, Vec<String>) {
+    pub(super) fn load(
+        file: Option<PathBuf>,
+        authority: &str,
+        key: &StoreKey,
+        now: u64,
+    ) -> (Shelf, Vec<String>) {
         let read = |file: &PathBuf| match std::fs::read(file)
             .and_then(|bytes| Ok(serde_json::from_slice(&bytes)?))
         {
@@ -34,7 +41,7 @@ impl Shelf {
             read => read.ok(),
         };
         let saved: Records = file.as_ref().and_then(read).unwrap_or_default();
-        let mut shelf = Shelf { file, ..Shelf::default() };
+        let mut shelf = Shelf { file, authority: authority.to_owned(), ..Shelf::default() };
         let foreign = shelf.take(&saved, key, now);
         (shelf, foreign)
     }
@@ -63,6 +70,12 @@ impl Shelf {
                 foreign.push(name.clone());
                 continue;
             };
+            let issuer = match record.authority().filter(|it| *it != self.authority) {
+                None => Issuer::Own,
+                Some(_) if name_in(name) == name => Issuer::First,
+                Some(_) => Issuer::Further,
+            };
+            let presented = Presented { issuer, ..presented };
             let settled = Record { order: None, setback: None, ..Record::clone(record) };
             self.kept.insert(name.clone(), (Arc::new(settled), Arc::new(presented)));
             self.is_unsaved = true;

@@ -625,3 +625,23 @@ async fn f_2_an_answer_to_http_1_0_does_not_end_with_the_proxy() {
     within(running.proxy.stop(Duration::from_millis(100))).await;
     assert!(!client.rest().await.1, "it looks whole");
 }
+
+#[tokio::test]
+async fn a_page_that_cancels_many_requests_keeps_its_connection() {
+    let server = Server::named("served").await;
+    let running = Running::start(Settings::default(), &[server.address]).await;
+    let mut tcp = TcpStream::connect(running.address()).await.expect("a connection");
+    let mut bytes = PREFACE.to_vec();
+    for stream in (1..400).step_by(2) {
+        bytes.extend([frame(1, 5, stream, GET), frame(3, 0, stream, &8_u32.to_be_bytes())].concat());
+    }
+    bytes.extend(frame(1, 5, 401, GET));
+    tcp.write_all(&bytes).await.expect("sent");
+    let mut received = Vec::new();
+    while !String::from_utf8_lossy(&received).contains("served") {
+        assert!(
+            within(tcp.read_buf(&mut received)).await.is_ok_and(|count| count > 0),
+            "the connection has ended"
+        );
+    }
+}

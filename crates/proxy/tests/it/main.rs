@@ -10,6 +10,7 @@ mod options;
 mod retry;
 mod secure;
 mod sharing;
+mod stopping;
 mod support;
 mod through;
 mod udp;

@@ -52,6 +52,7 @@ const certificateTable = (all) => table(all, ({ name, next_order }) => `${name} 
   ["State", ({ state }) => html`<span class="dot ${state === "valid" || state === "ordering" ? "well" : "bad"}">${state}</span>`],
   ["Expires", ({ expires }) => when(expires)],
   ["Next order", ({ next_order }) => when(next_order)],
+  ["Authority", ({ authority }) => authority ?? ""],
   ["Last error", ({ error }) => error ?? ""],
 ]);
 
@@ -73,7 +74,8 @@ function One({ name }) {
       ${field}
       ${table(routes, (route) => route.name, [
         ["Host", ({ hosts, name: own }) => html`<b>${hosts.length === 0 ? `TCP: ${own}` : hosts.map((host) => host || "*").join(", ")}</b>`],
-        ["Path", ({ hosts, path, exact }) => hosts.length > 0 && html`${exact && "only "}<code>${readable(path) || "/"}</code>`],
+        ["Path", ({ hosts, path, exact, condition }) => hosts.length > 0
+          && html`${exact && "only "}<code>${readable(path) || "/"}</code> ${condition}`],
         ["To", targets],
         ["Guards", ({ guards }) => guards.join(", ")],
         ["Instances", instances],

@@ -51,6 +51,8 @@ struct ShownCertificate {
     name: String,
     /// `valid`, `expiring` or `expired`; or, before the first certificate, `ordering` or `failing`.
     state: String,
+    /// The directory of its authority; null if it was stored by hand.
+    authority: Option<String>,
     /// In seconds since 1970.
     expires: Option<u64>,
     /// The same; null if it was stored by hand.
@@ -69,6 +71,8 @@ struct ShownRoute {
     path: String,
     /// Whether it matches only this path.
     exact: bool,
+    /// The methods and the names of the headers that it matches; empty for all requests.
+    condition: String,
     redirect: Option<String>,
     /// The keys by which it may refuse a client, such as `allow` or `basic_auth`.
     guards: Vec<String>,
@@ -128,6 +132,7 @@ async fn show(call: Call, RouteOptions { filter }: RouteOptions, (): ()) -> Resu
             hosts: route.hosts.clone(),
             path: route.path.clone(),
             exact: route.is_exact,
+            condition: route.condition.to_string(),
             guards: route.guards().into_iter().map(str::to_owned).collect(),
             respond: route.respond.as_ref().map(|page| page.status.as_u16()),
             redirect: route.redirect.as_ref().map(|redirect| redirect.template.clone()),
@@ -154,9 +159,9 @@ fn certificates(permissions: &Permissions<'_>, table: &str, filter: &str) -> Vec
             .contents()
             .ok()?
             .contents;
-        let Summary { name, state, expires, next_order, error, .. } =
+        let Summary { name, state, authority, expires, next_order, error, .. } =
             Record::decode(&contents).ok()?.summary(&file, now)?;
-        Some(ShownCertificate { name, state: state.to_owned(), expires, next_order, error })
+        Some(ShownCertificate { name, state: state.to_owned(), authority, expires, next_order, error })
     };
     let files = children(permissions, &directory, NodeKind::File).unwrap_or_default();
     let mut all = Vec::from_iter(

@@ -88,6 +88,7 @@ fn orders(mut site: Site<'_>, tally: &mut Tally) -> Result<()> {
         within(45, || site.has_states(HOSTS + 2, &["valid"]))?;
         site.pebble.has_counts((HOSTS + 3, HOSTS + 2))
     })?;
+    tally.step("a trial with another authority replaces no certificate", || site.try_other_authority())?;
     tally.step("the proxies start and serve while the cell is down", || {
         site.cluster.kill_all();
         (0..3).try_for_each(|proxy| site.start_proxy(proxy))?;
@@ -163,6 +164,22 @@ impl<'a> Site<'a> {
         command.arg(&self.pebble.own_certificate);
         self.proxies[proxy] = Some(Process::start(command, &self.log(proxy), Output::Log)?);
         Ok(())
+    }
+
+    fn try_other_authority(&self) -> Result<()> {
+        let folder = self.folder.join("staging");
+        programs::new_folder(&folder)?;
+        let staging = Pebble::start(self.setting, &folder, 365 * 86_400)?;
+        let mut spare = self.command(&format!(
+            "proxy --routes edge --listen {} --listen-tls 127.0.0.1:0 --acme ops@shop.example --acme-key-file acme.key \
+             --acme-directory {} --acme-ca-file",
+            staging.validates_at, staging.directory
+        ));
+        spare.arg(&staging.own_certificate);
+        let _spare = Process::start(spare, &folder.join("proxy.log"), Output::Log)?;
+        within(120, || self.has_states(2 * (HOSTS + 2), &["valid"]))?;
+        self.all_serve()?;
+        self.pebble.has_counts((HOSTS + 3, HOSTS + 2))
     }
 
     fn has_states(&self, count: usize, states: &[&str]) -> Result<()> {
