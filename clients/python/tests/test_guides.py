@@ -146,7 +146,7 @@ def test_recipes(client: Client, capsys: Output) -> None:
             print("reporting under", run.sequencer)
     # end guide
     # guide: work queues
-    mails = client.work_queue("/outbox")
+    mails = client.work_queue("/outbox", retry_delay=10)
     mails.put("to Alice")
     with mails.take() as delivery:  # An exception gives the item back.
         print("attempt", delivery.attempt, delivery.item.text)
