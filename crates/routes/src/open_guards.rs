@@ -42,8 +42,10 @@ pub(crate) fn way_around(table: &Table, guard: &Route) -> Option<String> {
     if !guard.is_closed() {
         return None;
     }
-    let mut open = table.routes().iter().filter(|it| !it.is_closed() && !it.to.is_empty());
-    open.find_map(|open| way_through(table, guard, open))
+    let open = table.routes().iter().filter(|it| !it.is_closed() && !it.to.is_empty());
+    // A route with a condition comes first. The author of a guard for POST expects the other warning, which must not hide this one.
+    let (plain, conditional): (Vec<_>, Vec<_>) = open.partition(|it| it.condition.is_empty());
+    conditional.into_iter().chain(plain).find_map(|open| way_through(table, guard, open))
 }
 
 fn way_through(table: &Table, guard: &Route, open: &Route) -> Option<String> {

@@ -74,7 +74,11 @@ impl Table {
             .map(|it| (it.span().start, it))
             .map(|(at, it)| (at, tcp_route(&it.into_inner().into(), at)));
         for (at, route) in http.chain(tcp) {
-            let route = Route { line: line_of(at), ..route.map_err(located)? };
+            let mut route = Route { line: line_of(at), ..route.map_err(located)? };
+            // A default name lacks the values of headers, in which alone two routes may differ.
+            if !route.condition.headers.is_empty() && names.contains_key(&route.name) {
+                route.name = format!("{} at line {}", route.name, route.line).into();
+            }
             let same_name = names.insert(route.name.clone(), route.line);
             let repeated = table
                 .add(route)

@@ -308,3 +308,15 @@ fn a_guard_among_headers_is_refused_in_a_new_table_and_loads_in_a_stored_one() {
     }
     assert!(Table::review(&below_headers("allow = 'GET'")).is_ok());
 }
+
+#[test]
+fn routes_may_differ_only_in_the_value_of_a_header_and_no_expected_warning_hides_them() {
+    let keys = [
+        "",
+        "method = 'POST'\ndeny = '0.0.0.0/0'",
+        "match_headers = { v = '1' }",
+        "match_headers = { v = '2' }",
+    ];
+    let review = Table::review(&keys.map(route).concat()).unwrap();
+    assert!(review.warnings[0].problem.contains("who sends v"), "{}", review.warnings[0]);
+}

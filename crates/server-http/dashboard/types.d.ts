@@ -142,6 +142,7 @@ export interface Route {
   hosts: string[];
   path: string;
   exact: boolean;
+  condition: string;
   guards: string[];
   redirect: string | null;
   respond: number | null;
@@ -152,6 +153,7 @@ export interface Certificate {
   name: string;
   state: string;
   expires: number | null;
+  authority: string | null;
   next_order: number | null;
   error: string | null;
 }

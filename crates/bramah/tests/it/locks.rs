@@ -412,8 +412,11 @@ fn a_run_that_an_earlier_one_blocks_is_reported() {
 fn an_operator_puts_counts_and_retries_items() {
     let cell = ProcessCell::start(1);
     assert_eq!(cell.run(&["queue", "status", "/q"]).status.code(), Some(1));
-    cell.json(&["counter", "add", "/q/last", "7"]);
-    assert_eq!(cell.json(&["queue", "put", "/q", "mail"])["number"], 8);
+    for _ in 0..3 {
+        cell.json(&["queue", "put", "/q", "old"]);
+    }
+    cell.json(&["rm", "-r", "/q/items"]);
+    assert_eq!(cell.json(&["queue", "put", "/q", "mail"])["number"], 4);
     for name in ["0000000000000000003", "stray"] {
         cell.json(&["set", "--parents", &format!("/q/failed/{name}"), "x"]);
     }
@@ -421,6 +424,6 @@ fn an_operator_puts_counts_and_retries_items() {
     assert!(stderr(&cell.run(&["queue", "retry", "/q", "3", "4"])).contains("no failed item 4"));
     assert_eq!(status(), "1 ready, 0 in progress, 0 delayed, 2 failed\n");
     assert_eq!(cell.json(&["queue", "retry", "/q", "3"])["retried"].to_string(), "[3]");
-    assert_eq!(cell.json(&["queue", "retry", "/q"])["retried"].to_string(), "[9]");
+    assert_eq!(cell.json(&["queue", "retry", "/q"])["retried"].to_string(), "[5]");
     assert_eq!(status(), "3 ready, 0 in progress, 0 delayed, 0 failed\n");
 }

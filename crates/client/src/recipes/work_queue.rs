@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
-use self::claim::Claim;
+use self::claim::{Claim, cause};
 pub use self::layout::WorkQueueStatus;
 use self::layout::{ATTEMPTS, CLAIMS, DELAYS, FAILED, ITEMS, Layout};
 use crate::api::client::{Client, OUTAGE_PAUSE};
@@ -202,7 +202,7 @@ impl WorkQueue {
                 return Ok(Search::Empty { next_due_in });
             }
             for name in names {
-                match self.claim(&name).await {
+                match self.claim(&name).await.map_err(cause) {
                     Ok(None) => {}
                     Ok(Some(delivery)) => return Ok(Search::Found(Box::new(delivery))),
                     Err(Error::LockHeld { .. } | Error::QuotaExceeded { .. })

@@ -8,6 +8,14 @@ use crate::api::lock::Lock;
 use crate::api::txn::{Guard, Txn, TxnOp};
 use crate::error::Error;
 
+/// Unwraps the refusal of one operation, because callers know nothing of a recipe's transactions.
+pub(super) fn cause(error: Error) -> Error {
+    match error {
+        Error::InTransaction { error, .. } => *error,
+        other => other,
+    }
+}
+
 /// Dropping it gives the item back.
 #[derive(Debug)]
 pub(super) struct Claim {
@@ -33,7 +41,7 @@ impl Claim {
     pub(super) async fn remove(&mut self, copy: Option<TxnOp>) -> Result<bool, Error> {
         self.has_ended = true;
         let deletions = [ITEMS, ATTEMPTS].map(|directory| TxnOp::delete(self.node(directory)));
-        match self.while_held().then(copy.into_iter().chain(deletions)).commit().await {
+        match self.while_held().then(copy.into_iter().chain(deletions)).commit().await.map_err(cause) {
             Err(Error::NotFound { .. }) => {}
             done => return Ok(done?.held),
         }
