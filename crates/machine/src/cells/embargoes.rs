@@ -29,7 +29,7 @@ pub(crate) enum Locked<'a> {
 }
 
 impl Embargo {
-    /// The same for the whole tree and the whole keyspace.
+    /// The embargoes that cover the whole tree and the whole keyspace.
     pub(crate) fn everywhere(cause: &Cause, until_ms: u64) -> [Embargo; 2] {
         [Scope::Tree(Path::root()), Scope::Keys(Bytes::new())].map(|scope| Embargo {
             scope,

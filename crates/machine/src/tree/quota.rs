@@ -311,7 +311,8 @@ mod tests {
     fn only_so_much_is_counted_in_one_step() {
         let mut cell = Cell::with(&["/d", "/d/e"]);
         let create = |cell: &mut Cell, text: &str| {
-            let (name, properties) = (path(text), crate::tree::node::NewNode::default());
+            let name = path(text);
+            let properties = crate::tree::node::NewNode::default();
             cell.state.tree.create(name, Kind::Counter(0), false, properties, &mut Vec::new()).unwrap();
         };
         (1..MAX_COUNTED).for_each(|number| create(&mut cell, &format!("/d/e/{number}")));
@@ -362,7 +363,8 @@ mod tests {
     fn a_full_cell_lets_an_ephemeral_file_be_written_by_its_path() {
         let mut cell = Cell::newest();
         let session = cell.open_session();
-        let (kind, contents) = (crate::results::stat::NodeKind::File, bytes::Bytes::from(vec![7; 100_000]));
+        let kind = crate::results::stat::NodeKind::File;
+        let contents = bytes::Bytes::from(vec![7; 100_000]);
         let mut file = crate::command::Creation {
             kind,
             contents,
@@ -414,7 +416,8 @@ mod tests {
             let refusal = cell.refused(set("/more", "")).to_string();
             assert!(refusal.contains(&format!("the {resource} of its smallest voter")), "{refusal}");
         }
-        let (kind, contents) = (crate::results::stat::NodeKind::File, bytes::Bytes::new());
+        let kind = crate::results::stat::NodeKind::File;
+        let contents = bytes::Bytes::new();
         let file = crate::command::Creation {
             kind,
             contents,

@@ -27,7 +27,8 @@ fn packs_and_unpacks() {
     assert!(builder.is_empty());
     builder.push_encoded(&requests[0].encode().unwrap()).unwrap();
     builder.push_all_encoded(2, &run).unwrap();
-    let (length, count) = (builder.len_bytes(), builder.len());
+    let length = builder.len_bytes();
+    let count = builder.len();
     let encoded = builder.finish(77);
     assert_eq!((length, count), (encoded.len(), 3));
     assert_eq!(Batch::decode(&encoded), Ok(Batch { time_ms: 77, requests }));
