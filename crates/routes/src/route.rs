@@ -216,8 +216,18 @@ impl Route {
 
     /// Whether it refuses some requests for any reason.
     pub(crate) fn is_restricted(&self) -> bool {
+        self.refuses_any_size() || self.max_body.is_some()
+    }
+
+    /// Whether it may refuse a request that another route lets through.
+    pub(crate) fn is_stricter_than(&self, other: &Route) -> bool {
+        let takes_less = self.max_body.is_some_and(|own| other.max_body.is_none_or(|other| own < other));
+        self.refuses_any_size() || takes_less || other.allow_http && !self.allow_http
+    }
+
+    fn refuses_any_size(&self) -> bool {
         let is_out_of_service = self.respond.as_ref().is_some_and(|page| page.status.is_server_error());
-        self.is_closed() || is_out_of_service || self.rate_limit.is_some() || self.max_body.is_some()
+        self.is_closed() || is_out_of_service || self.rate_limit.is_some()
     }
 
     /// Whether `allow` and `deny` let this client in.

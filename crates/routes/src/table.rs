@@ -253,7 +253,7 @@ impl Table {
         let by_slash = others(!slash).filter(|other| other.is_exact && !own.is_exact);
         others(slash)
             .chain(by_slash)
-            .any(|other| other.is_restricted() || own.allow_http && !other.allow_http)
+            .any(|other| other.is_stricter_than(own))
     }
 
     fn matching(&self, place: &Place, asking: &Asking<'_>) -> impl Iterator<Item = usize> {

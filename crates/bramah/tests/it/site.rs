@@ -287,6 +287,9 @@ fn a_stored_certificate_is_encrypted_and_outlasts_a_cell_that_loses_it_or_is_dow
     let list = || stdout(&cell.run(&["route", "cert", "list", "edge"]));
     assert!(!serves(&proxy) && put(&own, &key).status.success());
     until(true, || serves(&proxy));
+    until(true, || figures(&proxy)["handshakes_failed"].as_u64() > Some(0));
+    let without_name = ["--insecure", "-H", "Host: shop.example", &format!("https://{}/", listener(&proxy, 1))];
+    assert_has(&curl(&without_name).unwrap(), &["web: GET"]);
     assert_fails(&put(&own, &other_key), 2, &["another key file"]);
     let with_other_key = [&["proxy", "--acme-key-file", &other_key], &flags[0][..]].concat();
     assert_fails(&cell.run(&with_other_key), 1, &["another key file"]);
@@ -300,6 +303,19 @@ fn a_stored_certificate_is_encrypted_and_outlasts_a_cell_that_loses_it_or_is_dow
         &get(replica, "127.0.0.1", "/v1/routes/edge"),
         &["\"name\":\"new.example\",\"state\":\"failing\""],
     );
+
+    // After the third outage in a row, the proxy gives others a chance to take the lock.
+    let lock_generation = || {
+        let listed = cell.json(&["ls", "/certificates/edge"]);
+        let mut entries = listed["entries"].as_array().unwrap().iter();
+        entries.find(|it| it["name"].as_str().unwrap().starts_with(".lock-")).unwrap()["lock_generation"].as_u64()
+    };
+    let before = lock_generation();
+    let mut record = crate::support::json(&cell.run(&["get", "/certificates/edge/new.example"]));
+    record["setback"]["outages"] = 2.into();
+    record["setback"]["retry_at"] = 0.into();
+    cell.json(&["set", "/certificates/edge/new.example", &record.to_string()]);
+    until(true, || lock_generation() > before);
 
     let order = r#"{"order":{"authority":"","url":"","placed_at":0,"key":"","challenge":{"token":"t","answer":"t.proof"}},"setback":{"error":"","refusals":0,"outages":0,"retry_at":99999999999}}"#;
     cell.json(&["set", "/certificates/edge/new.example", order]);

@@ -645,3 +645,27 @@ async fn a_page_that_cancels_many_requests_keeps_its_connection() {
         );
     }
 }
+
+#[tokio::test]
+async fn after_very_many_cancellations_a_connection_finishes_its_requests_and_goes_away() {
+    let server = Server::named("served").await;
+    let running = Running::start(Settings::default(), &[server.address]).await;
+    let mut tcp = TcpStream::connect(running.address()).await.expect("a connection");
+    tcp.write_all(PREFACE).await.expect("sent");
+    let mut streams = (1..).step_by(2);
+    let mut received = Vec::new();
+    let graceful = frame(7, 0, 0, &[0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0]);
+    for round in 1..100 {
+        let cancelled = |stream| [frame(1, 5, stream, GET), frame(3, 0, stream, &8_u32.to_be_bytes())].concat();
+        let mut bytes = Vec::from_iter(streams.by_ref().take(100).flat_map(cancelled));
+        bytes.extend(frame(1, 5, streams.next().unwrap(), GET));
+        tcp.write_all(&bytes).await.expect("sent");
+        while String::from_utf8_lossy(&received).matches("served").count() < round {
+            assert_ne!(within(tcp.read_buf(&mut received)).await.unwrap(), 0, "a request was cut off");
+        }
+        if received.windows(graceful.len()).any(|it| it == graceful) {
+            return assert!(round >= 10, "{round}");
+        }
+    }
+    panic!("there was no GOAWAY");
+}

@@ -1,11 +1,11 @@
-//! Services that take a permit and an item of a work queue, and are closed at any moment (guarantees L-12, L-13, L-15).
+//! Services that take a permit and an item of a work queue, and are closed at any moment (guarantees L-12, L-13, L-15, L-16).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bramah_client::{Client, Delivery, Error, LockStatus, Route};
+use bramah_client::{Client, Code, Delivery, Error, LockStatus, QuotaLimits, Route};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -17,6 +17,8 @@ use super::application::Application;
 
 const SERVICES: u64 = 3;
 const PERMITS: usize = 2;
+/// Room for the counter of a queue and two items, but not for counting their attempts.
+const QUOTA_BYTES: u64 = 16;
 /// The work does not look at its locks for this long.
 const WORK: Duration = Duration::from_millis(300);
 
@@ -72,13 +74,25 @@ async fn redeploy(application: &Application, number: u64, record: &Arc<Mutex<Rec
 async fn work(application: &Application, client: &Client, record: &Mutex<Record>) -> Result<(), Error> {
     let directory = format!("/workers-{}", application.incarnation);
     let queue = client.work_queue(format!("{directory}/queue")).retry_delay(WORK);
+    let has_quota = application.seed.is_multiple_of(2) && client.status().await?.cell_version >= 8;
     // Workers are idle at times, so that they also wait in line.
     if rand::random() {
-        queue.put("item").await?;
+        match queue.put("item").await {
+            Err(error) if error.code() != Code::QuotaExceeded => return Err(error),
+            _ => {}
+        }
+        if has_quota {
+            let limits = QuotaLimits { nodes: None, bytes: Some(QUOTA_BYTES) };
+            client.set_quota(format!("{directory}/queue"), limits).await?;
+        }
     }
     let permit = client.semaphore(format!("{directory}/permits"), PERMITS)?.acquire().await?;
     let Ok(delivery) = timeout(3 * WORK, queue.take()).await else { return Ok(()) };
-    let delivery = delivery?;
+    let delivery = delivery.inspect_err(|error| {
+        if error.code() == Code::QuotaExceeded {
+            application.watch.report(format!("a full queue delivered nothing: {error}"));
+        }
+    })?;
     let has_time = client.session().is_some_and(|session| session.lease_left > 10 * WORK);
     if !(has_time && permit.status() == LockStatus::Held && delivery.claim().is_held()) {
         return Ok(());
