@@ -9,13 +9,14 @@ mod mirrors;
 mod cells;
 mod cert;
 mod etcd;
-mod copy;
+mod stores;
 mod installing;
 mod init;
 mod locks;
 mod queue;
 mod access;
 mod snapshot;
+mod copy;
 mod members;
 mod routes;
 mod proxy;
@@ -48,6 +49,7 @@ pub use routes::*;
 pub use services::*;
 pub use shared::*;
 pub use snapshot::*;
+pub use stores::*;
 pub use top::*;
 
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
@@ -121,21 +123,21 @@ pub enum Command {
     /// Increment, read and set counters
     #[command(subcommand)]
     Counter(CounterCommand),
-    /// Write the contents of a file to standard output
-    Get(PathArgs),
-    /// Write a file
+    /// Write the contents of a file or a key to standard output
+    Get(GetArgs),
+    /// Write a file or a key
     Set(SetArgs),
     /// Create a directory
     Mkdir(MkdirArgs),
-    /// List a directory; directory names end with /, counter names with #
+    /// List a directory or keys; directory names end with /, counter names with #
     #[command(visible_alias = "list")]
     Ls(LsArgs),
     /// Show a node's kind, generations and revisions
     Stat(PathArgs),
-    /// Delete a file, a counter or an empty directory
+    /// Delete a file, a counter, an empty directory or a key
     #[command(visible_alias = "remove")]
     Rm(RmArgs),
-    /// Copy nodes or keys, also from another cell; repeat it to finish an interrupted copy
+    /// Copy nodes or keys, also from another cell or a backup; repeat it to finish an interrupted copy
     Cp(CpArgs),
     /// Show a directory and everything below it
     Tree(TreeArgs),
@@ -161,10 +163,12 @@ pub enum Command {
     /// Show and change who may access what
     #[command(subcommand)]
     Acl(AclCommand),
-    /// Show and set directory quotas
+    /// Show which directories and prefixes take the most room
+    Du(DuArgs),
+    /// Show and set the quotas of directories and prefixes
     #[command(subcommand)]
     Quota(QuotaCommand),
-    /// Show and end sessions
+    /// Show and end sessions and leases
     #[command(subcommand)]
     Session(SessionCommand),
     /// Manage the list of other cells, which /ls/CELL/… reaches
@@ -195,7 +199,7 @@ pub enum Command {
     Status(StatusArgs),
     /// Check whether the first replica in --addresses is ready to serve clients
     Ready(ReadyArgs),
-    /// Show a live view of the cell: replicas, requests, locks, sessions and problems
+    /// Show a live view of the cell: replicas, requests, callers, locks, sessions and problems
     Top(TopArgs),
     /// Show, add, replace and remove the replicas of the cell
     #[command(subcommand)]
@@ -263,27 +267,6 @@ pub enum CounterCommand {
     },
 }
 
-/// `bramah set`.
-#[derive(Debug, Args)]
-pub struct SetArgs {
-    /// The file, such as /a/b/c
-    #[arg(value_parser = input::node)]
-    pub path: String,
-    /// The contents. Put -- before contents that may look like a flag. '-' reads standard input. So does omitting
-    /// the contents, unless standard input is /dev/null
-    #[arg(allow_hyphen_values = true)]
-    pub value: Option<OsString>,
-    /// Read the contents from this file
-    #[arg(long, conflicts_with = "value", value_parser = parse_path())]
-    pub file: Option<PathBuf>,
-    /// Write only if the file has this content generation; 0: only if the node does not exist
-    #[arg(long)]
-    pub if_generation: Option<u64>,
-    /// Create missing directories
-    #[arg(short, long)]
-    pub parents: bool,
-}
-
 /// `bramah mkdir`.
 #[derive(Debug, Args)]
 pub struct MkdirArgs {
@@ -293,34 +276,6 @@ pub struct MkdirArgs {
     /// Create missing directories, and succeed if the directory exists
     #[arg(short, long)]
     pub parents: bool,
-}
-
-/// `bramah ls`.
-#[derive(Debug, Args)]
-pub struct LsArgs {
-    /// The directory
-    #[arg(default_value = "/", value_parser = input::node)]
-    pub path: String,
-    /// Also show the kind, length, generation and revision of each entry
-    #[arg(short, long)]
-    pub long: bool,
-    /// Print only the names, without / and #, in the form that other commands accept
-    #[arg(long, conflicts_with = "long")]
-    pub names: bool,
-}
-
-/// `bramah rm`.
-#[derive(Debug, Args)]
-pub struct RmArgs {
-    /// The node, such as /a/b/c
-    #[arg(value_parser = input::node)]
-    pub path: String,
-    /// Delete only if the node has this content generation
-    #[arg(long, conflicts_with = "recursive")]
-    pub if_generation: Option<u64>,
-    /// Delete a directory and everything below it, atomically unless it is too large for one step. A mount is only emptied
-    #[arg(short, long)]
-    pub recursive: bool,
 }
 
 /// `bramah status`.

@@ -70,13 +70,13 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Agent(args) => block_on(command::agent::run(&shared, args)),
         Command::Demo(args) => block_on(demo::run(&shared, args)),
         Command::Counter(args) => block_on(command::counter::run(&shared, args)),
-        Command::Get(args) => block_on(command::tree::get(&shared, args)),
-        Command::Set(args) => block_on(command::tree::set(&shared, args)),
+        Command::Get(args) => block_on(command::data::get(&shared, args)),
+        Command::Set(args) => block_on(command::data::set(&shared, args)),
         Command::Mkdir(args) => block_on(command::tree::mkdir(&shared, args)),
-        Command::Ls(args) => block_on(command::tree::ls(&shared, args)),
+        Command::Ls(args) => block_on(command::data::ls(&shared, args)),
         Command::Stat(args) => block_on(command::tree::stat(&shared, args)),
         Command::Cp(args) => block_on(command::copy::run(&shared, args)),
-        Command::Rm(args) => block_on(command::tree::rm(&shared, args)),
+        Command::Rm(args) => block_on(command::data::rm(&shared, args)),
         Command::Tree(args) => block_on(command::show_tree::run(&shared, args)),
         Command::Lock(args) => block_on(command::lock::run(&shared, args)),
         Command::Queue(command) => block_on(command::queue::run(&shared, command)),
@@ -84,6 +84,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Watch(args) => block_on(command::watch::run(&shared, args)),
         Command::Txn(args) => block_on(command::txn::run(&shared, args)),
         Command::Acl(args) => block_on(command::acl::run(&shared, args)),
+        Command::Du(args) => block_on(command::usage::run(&shared, args)),
         Command::Quota(args) => block_on(command::quota::run(&shared, args)),
         Command::Service(args) => block_on(command::service::run(&shared, args)),
         Command::Route(args) => block_on(command::route::run(&shared, args)),
@@ -151,7 +152,11 @@ fn contents_taken_for_flag(arguments: impl Iterator<Item = OsString>) -> Option<
     let writes = |pair: &[OsString]| pair[1] == "set" && pair[0] != "acl" && pair[0] != "quota";
     let set = arguments.windows(2).position(writes)?;
     let pair = arguments[set..].windows(2).find(|pair| pair[1] == "-h" || pair[1] == "-V")?;
-    pair[0].to_str().filter(|path| path.starts_with('/')).map(str::to_owned)
+    let has_key = arguments.iter().any(|word| word == "--keys" || word == "--consul");
+    pair[0]
+        .to_str()
+        .filter(|path| path.starts_with('/') || has_key && !path.starts_with('-') && *path != "set")
+        .map(str::to_owned)
 }
 
 /// Whether arguments that could not be parsed ask for JSON.

@@ -48,7 +48,7 @@ impl From<Exit> for ExitCode {
 }
 
 /// Why a command failed, and what to do next.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Failure {
     /// The exit code.
     pub exit: Exit,
@@ -69,6 +69,11 @@ impl Failure {
     /// Something could not be done.
     pub fn refused(message: impl Into<String>) -> Self {
         Self { exit: Exit::Refused, code: "failed".into(), message: message.into(), next: None }
+    }
+
+    /// What the command names does not exist.
+    pub(crate) fn not_found(message: impl Into<String>) -> Self {
+        Self { code: "not_found".into(), ..Self::refused(message) }
     }
 
     /// The output has already reported the failure, so only the exit code remains.

@@ -3,6 +3,7 @@
 pub use bramah_wire::access::{AuditReply, Entitlement, Store};
 
 pub use crate::api::access::audit;
+pub use crate::api::http_api::HttpApi;
 #[cfg(feature = "discovery")]
 pub use crate::platform::close_when_silent;
 pub use crate::platform::uptime;

@@ -10,6 +10,7 @@ pub use crate::capacity::relocation::Movable;
 pub use crate::cells::embargoes::{HISTORY_DELAY_MS, RESTART_WAIT_MS};
 pub use crate::cells::map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountState};
 pub use crate::cells::timeline::{BeginTimeline, Timelines};
+pub use crate::command::prefix_quota::{SetPrefixQuota, quotas};
 pub use crate::command::{
     OpenOption, RecordLapses, RevokeSession, SetSpare, is_revoked, lapse_of, lapses, spares, standbys,
 };
@@ -20,8 +21,11 @@ pub use crate::encoding::batch::{
 pub use crate::encoding::conditions::{Conditions, SessionStep};
 pub use crate::encoding::disguise::{Failure, TOKEN_REVOKED, WRONG_CELL, released, revealed, writes_map};
 pub use crate::encoding::tagged::Tagged;
+pub use crate::keyspace::contested::lock_of;
+pub use crate::keyspace::quotas::may_exceed_quota;
 pub use crate::mirror::contested_locks::{Follower, followers, may_know};
 pub use crate::mirror::holders::forgetting;
+pub use crate::permissions::descendants;
 pub use crate::permissions::ownership::{FENCED, check_mounted, check_owned};
 pub use crate::restore::commitments::Commitments;
 pub use crate::restore::secrets::batch_without_secrets;
@@ -35,7 +39,7 @@ pub use crate::state::{
     LiftFence, NoteMembers, Obstacle, Replacement, Roster, Standby, free_permit, notice_at, notices,
     obstacle, owner_of, room_for_history, roster,
 };
-pub use crate::version::{ACCESS_VERSION, EMBARGO_VERSION, LAPSE_VERSION};
+pub use crate::version::{ACCESS_VERSION, EMBARGO_VERSION, LAPSE_VERSION, SHARING_VERSION};
 pub use crate::{caching, mirror, planted};
 
 /// A live move from etcd.
@@ -50,14 +54,15 @@ pub mod moving {
 
 /// The table behind Consul's API.
 pub mod consul {
-    pub use crate::command::consul::{Rights, table};
+    pub use crate::command::consul::{Rights, is_abandoned, table};
     pub use crate::consul::*;
 }
 
 /// Who may do what in the three stores.
 pub mod access {
     pub use crate::encoding::conditions::is_superseded;
-    pub use crate::permissions::audit::{Entitlement, Store, entitlements, may_learn};
+    pub use crate::names::store::Store;
+    pub use crate::permissions::audit::{Entitlement, entitlements, may_learn};
     pub use crate::permissions::closed_cell::{ADMINS, AGENT, AGENTS, DISCOVERY, closing, is_blank};
     pub use crate::permissions::gaps::{are_nodes_shared, is_open_to_anonymous, is_shut};
     pub use crate::tree::acl_files::{generation_line, token_generation};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::command::MAX_CONTENTS_BYTES;
+use crate::command::prefix_quota::SetPrefixQuota;
 use crate::limits::{MAX_KEY_BYTES, MAX_QUOTAS, MAX_TXN_PARTS};
 use crate::names::id::{HandleId, SessionId};
 use crate::names::path::Path;
@@ -359,6 +360,9 @@ impl State {
     }
 
     fn quotas_are_counted(&self) -> Check {
+        for (set, used) in SetPrefixQuota::all_of(self) {
+            ensure(set.count(self) == Ok(used), || format!("{set:?} records {used:?}, but has other keys"))?;
+        }
         let quotas = &self.tree.quotas.table;
         ensure(quotas.len() <= MAX_QUOTAS, || "there are too many quotas".to_owned())?;
         let limits = quotas.iter().map(|(directory, (quota, _))| (directory.clone(), *quota));

@@ -24,6 +24,7 @@ mod limits;
 mod results;
 mod cells;
 mod tree;
+mod prefix_quotas;
 pub mod keyspace;
 #[allow(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs, reason = "internal")]
 mod consul;

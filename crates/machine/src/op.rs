@@ -3,6 +3,7 @@
 use crate::capacity::SetCapacity;
 use crate::cells::timeline::BeginTimeline;
 use crate::command::map_change::WriteMap;
+use crate::command::prefix_quota::SetPrefixQuota;
 use crate::command::{Command, RaiseVersion, RecordLapses, RevokeSession, SetSpare};
 use crate::consul;
 use crate::mirror::{MirrorCommand, NoteProgress};
@@ -35,4 +36,5 @@ pub(crate) enum Op<C = Command> {
     Move(Box<Move>),
     NoteMembers(NoteMembers),
     Consul(Box<consul::Call>),
+    SetPrefixQuota(Box<SetPrefixQuota>),
 }

@@ -24,3 +24,6 @@ pub const EMBARGO_VERSION: u32 = 7;
 pub const ACCESS_VERSION: u32 = 8;
 /// From this version on, a work queue can be emptied at a quota and at the capacity.
 pub(crate) const QUEUE_RESERVE_VERSION: u32 = 8;
+/// From this version on, prefixes of keys have quotas, no quota refuses a release or a change of health, and Consul's API cleans
+/// up after itself.
+pub const SHARING_VERSION: u32 = 8;

@@ -251,9 +251,7 @@ impl Table {
                 .map(|other| &self.routes[other])
         };
         let by_slash = others(!slash).filter(|other| other.is_exact && !own.is_exact);
-        others(slash)
-            .chain(by_slash)
-            .any(|other| other.is_stricter_than(own))
+        others(slash).chain(by_slash).any(|other| other.is_stricter_than(own))
     }
 
     fn matching(&self, place: &Place, asking: &Asking<'_>) -> impl Iterator<Item = usize> {

@@ -323,8 +323,10 @@ fn routes_may_differ_only_in_the_value_of_a_header_and_no_expected_warning_hides
 
 #[test]
 fn another_spelling_evades_only_a_lower_limit_of_the_body() {
-    for (general, feeds, evades) in [(5, 5, false), (5, 9, false), (5, 0, false), (9, 5, true), (0, 5, true)] {
-        let routes = route(&format!("max_body = {general}")) + &route(&format!("path = '/feeds'\nmax_body = {feeds}"));
+    for (general, feeds, evades) in [(5, 5, false), (5, 9, false), (5, 0, false), (9, 5, true), (0, 5, true)]
+    {
+        let routes =
+            route(&format!("max_body = {general}")) + &route(&format!("path = '/feeds'\nmax_body = {feeds}"));
         assert_eq!(Table::parse(&routes).unwrap().find("h", "/Feeds").is_err(), evades, "{general} {feeds}");
     }
 }

@@ -5,6 +5,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bramah_cell::backup::{Changes, Replay, Until};
 use bramah_machine::Change;
+use bramah_machine::internal::access;
 
 use crate::catalog::StoredHistory;
 
@@ -21,6 +22,17 @@ pub enum Store {
     Tree,
     /// The etcd keyspace.
     Keyspace,
+    /// Consul's keys.
+    Consul,
+}
+
+/// The store of a deletion, as the exhaustive type that tools match on.
+pub fn store_of(deletion: &Deletion) -> access::Store {
+    match deletion.store {
+        Store::Tree => access::Store::Tree,
+        Store::Keyspace => access::Store::Etcd,
+        Store::Consul => access::Store::Consul,
+    }
 }
 
 /// The deletions of one command, or small deletions that follow each other for up to a minute.
@@ -35,6 +47,8 @@ pub struct Deletion {
     pub count: u64,
     /// The common prefix of their names.
     pub prefix: Vec<u8>,
+    /// Whether each name is the prefix itself, or goes on with a slash.
+    is_subtree: bool,
     /// The point in time just before the deletion.
     pub before: Until,
 }
@@ -48,10 +62,20 @@ impl Deletion {
         others
     }
 
-    fn add(&mut self, count: u64, prefix: &[u8]) {
+    /// What to copy from a backup to undo it: the prefix of the keys, or the lowest node that has all deleted ones.
+    pub fn scope(&self) -> &[u8] {
+        match self.prefix.iter().rposition(|byte| *byte == b'/') {
+            Some(slash) if self.store == Store::Tree && !self.is_subtree => &self.prefix[..slash.max(1)],
+            _ => &self.prefix,
+        }
+    }
+
+    fn add(&mut self, count: u64, prefix: &[u8], is_subtree: bool) {
+        let common = self.prefix.iter().zip(prefix).take_while(|(ours, theirs)| ours == theirs).count();
+        let ends_there = |name: &[u8], is_subtree| name.get(common).map_or(is_subtree, |next| *next == b'/');
+        self.is_subtree = ends_there(&self.prefix, self.is_subtree) && ends_there(prefix, is_subtree);
         self.count += count;
-        self.prefix
-            .truncate(self.prefix.iter().zip(prefix).take_while(|(ours, theirs)| ours == theirs).count());
+        self.prefix.truncate(common);
     }
 }
 
@@ -137,10 +161,18 @@ impl Finder<'_> {
                 event.change == Change::Deleted,
             )
         });
-        self.see_in(Store::Tree, changes.time_ms, nodes);
         let keys = changes.keys.iter().map(|event| &event.version);
         let keys = keys.map(|it| (Until::KeyspaceRevision(it.revision - 1), &*it.key, it.is_deletion()));
-        self.see_in(Store::Keyspace, changes.time_ms, keys);
+        let before = Until::Entry(changes.index - 1);
+        let of_consul =
+            changes.consul_keys.iter().map(|(key, is_deleted)| (before, key.as_bytes(), *is_deleted));
+        for store in access::Store::ALL {
+            match store {
+                access::Store::Tree => self.see_in(Store::Tree, changes.time_ms, nodes.clone()),
+                access::Store::Etcd => self.see_in(Store::Keyspace, changes.time_ms, keys.clone()),
+                access::Store::Consul => self.see_in(Store::Consul, changes.time_ms, of_consul.clone()),
+            }
+        }
     }
 
     /// Each change has the moment before it, a name, and whether it is a deletion.
@@ -160,8 +192,9 @@ impl Finder<'_> {
                 |deleted| of_command.iter().filter(move |it| it.2 == deleted).map(|(_, name, _)| *name);
             if let Some(first) = names(true).next() {
                 let before = of_command[0].0;
-                let mut deletion = Deletion { time_ms, store, count: 0, prefix: first.to_vec(), before };
-                names(true).for_each(|name| deletion.add(1, name));
+                let mut deletion =
+                    Deletion { time_ms, store, count: 0, prefix: first.to_vec(), is_subtree: true, before };
+                names(true).for_each(|name| deletion.add(1, name, true));
                 self.note(deletion, |written| names(true).any(|name| written.contains(&hash(name))));
             }
             let runs = self.runs.iter_mut().filter(|run| run.sum.store == store);
@@ -177,7 +210,7 @@ impl Finder<'_> {
         match self.runs.iter_mut().find(takes) {
             _ if deletion.count >= MANY => self.found.push(deletion),
             Some(run) => {
-                run.sum.add(deletion.count, &deletion.prefix);
+                run.sum.add(deletion.count, &deletion.prefix, deletion.is_subtree);
                 run.last_ms = deletion.time_ms;
             }
             None => {
@@ -223,6 +256,22 @@ mod tests {
             found,
             expected.map(|(count, prefix, before)| (count, prefix.into(), Until::KeyspaceRevision(before)))
         );
+    }
+
+    #[test]
+    fn the_scope_in_the_tree_is_a_whole_node() {
+        for (names, scope) in [
+            (["/a/b", "/a"], "/a"),
+            (["/a/b1", "/a/b2"], "/a"),
+            (["/a/b", "/a/bc"], "/a"),
+            (["/a/b", "/a/c"], "/a"),
+            (["/a", "/b"], "/"),
+        ] {
+            let mut finder =
+                Finder { since_ms: 0, prefix: b"", limit: 3, found: Vec::new(), runs: Vec::new() };
+            finder.see_in(Store::Tree, 0, names.iter().map(|name| (Until::End, name.as_bytes(), true)));
+            assert_eq!(finder.finish()[0].scope(), scope.as_bytes());
+        }
     }
 
     #[test]

@@ -26,7 +26,7 @@ mod verify;
 mod deletions;
 
 pub use catalog::{Span, StoredHistory};
-pub use deletions::{Deletion, Store};
+pub use deletions::{Deletion, Store, store_of};
 pub use name::StoredBackup;
 pub use rebuild::Rebuilt;
 #[cfg(feature = "s3")]

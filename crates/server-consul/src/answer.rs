@@ -20,6 +20,8 @@ pub(crate) struct Answer {
     pub(crate) staleness: Option<Duration>,
     /// Whether ACLs may have kept something out of a list.
     pub(crate) is_filtered: bool,
+    /// The reason for a refusal whose body has no room for it.
+    pub(crate) cause: Option<String>,
 }
 
 impl Answer {

@@ -369,7 +369,7 @@ impl Catalog {
     }
 }
 
-fn children(state: &State, directory: &str) -> Vec<DirectoryEntry> {
+pub(crate) fn children(state: &State, directory: &str) -> Vec<DirectoryEntry> {
     let listed =
         Path::parse(directory).ok().and_then(|path| state.read_directory(&path, None, usize::MAX).ok());
     listed.unwrap_or_default().0

@@ -71,6 +71,7 @@ async fn answer(door: ConsulFront, request: Request<Body>, connection: Connectio
     let answering = async {
         let consul = door.ready().await?;
         let identity = identify(&door, &head, &target, &connection)?;
+        front.count_calls(&identity.principal, connection.remote, "consul", kind, 1);
         let agent = head
             .headers
             .get(agent_calls::NODE)
@@ -149,7 +150,7 @@ fn indented(answer: Answer) -> Answer {
 }
 
 fn with_headers(
-    Answer { status, media_type, body, index, hash, staleness, is_filtered }: Answer,
+    Answer { status, media_type, body, index, hash, staleness, is_filtered, cause }: Answer,
 ) -> http::Response<Bytes> {
     let mut response = http::Response::new(body);
     *response.status_mut() = status;
@@ -170,6 +171,9 @@ fn with_headers(
     }
     if is_filtered {
         headers.insert("x-consul-results-filtered-by-acls", text("true"));
+    }
+    if let Some(Ok(cause)) = cause.map(HeaderValue::try_from) {
+        headers.insert("bramah-cause", cause);
     }
     if let Some(Ok(hash)) = hash.map(HeaderValue::try_from) {
         headers.insert("x-consul-contenthash", hash);

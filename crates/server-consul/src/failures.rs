@@ -44,6 +44,9 @@ pub(crate) fn of_table(error: Error) -> Problem {
         }
         Error::TooLarge => Kind::TooLarge
             .because(format_args!("the result or a key is too large; a key may have {MAX_KEY_BYTES} bytes")),
+        Error::OverQuota(prefix) => Kind::Refused.because(format_args!(
+            "the keys with the prefix {prefix:?} would exceed their quota; delete some, or raise it with `bramah quota set --consul`"
+        )),
         Error::Denied => denied("use one of these keys, or the session of another principal"),
         Error::Overtaken => {
             Kind::Overloaded.because("too many callers change this registration at once; try again")

@@ -4,22 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_cell::internal::{check_renewals, next_tick, while_leading};
+use bramah_cell::internal::{ConsulMarks, check_renewals, next_tick, while_leading};
 use bramah_consul::keeper::Keeper;
 use bramah_consul::problem::{Kind, Result, unavailable};
 use bramah_consul::records::{Check, Node, SERF_HEALTH};
-use bramah_machine::State;
-use bramah_machine::internal::consul::{Operation, table};
+use bramah_machine::internal::consul::{Edit, FileEdit, Operation, Subject, is_abandoned, table};
+use bramah_machine::internal::followers;
+use bramah_machine::mirror::Scope;
+use bramah_machine::{Path, State};
 use bramah_server_front::LOOK_EVERY;
 use bramah_server_front::expiry::{Due, Expiry};
 use bramah_server_front::warnings::room::CONSUL;
+use bramah_wire::registry::ROOT;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::catalog::{Catalog, Host, Instance, unshared};
+use crate::catalog::{Catalog, Host, Instance, children, unshared};
 use crate::draft::Draft;
-use crate::files::Derived;
+use crate::files::{self, Derived};
 use crate::service::Consul;
 use crate::writer::Caller;
 
@@ -39,6 +42,7 @@ pub(crate) async fn lead(consul: Arc<Consul>) {
             leader.take_heartbeats(),
             leader.keep_checks(),
             leader.repair_nodes(),
+            leader.remove_directories(),
             leader.expire_sessions(),
             leader.invalidate_sessions(),
         );
@@ -150,6 +154,25 @@ impl Leader<'_> {
         draft.node = Some(node);
     }
 
+    /// Removes the directories of the services that have vanished.
+    async fn remove_directories(&self) {
+        let cell = &self.consul.front.cell;
+        let mut known = 0;
+        loop {
+            let round = async {
+                let newest = cell.read(ConsulMarks::of).registry;
+                if newest != known {
+                    let found =
+                        cell.read_long(move |state| abandoned(state, known)).await.map_err(unavailable)?;
+                    each(found, |removal| self.propose(Operation::Edit(Edit(vec![removal])))).await?;
+                    known = newest;
+                }
+                Ok(())
+            };
+            self.pause("remove the directories", round.await).await;
+        }
+    }
+
     async fn expire_sessions(&self) {
         let mut expiry = Expiry::new(&self.consul.front.cell);
         // The time must also advance for lock-delays, which an election would otherwise start again.
@@ -195,6 +218,22 @@ impl Leader<'_> {
     async fn propose(&self, operation: Operation) -> Result<()> {
         self.consul.write(&Caller::replica(), operation).await.map(drop)
     }
+}
+
+/// The removals of the directories that were abandoned after a revision. One that another cell mirrors stays.
+fn abandoned(state: &State, after: u64) -> Vec<FileEdit> {
+    let changed = match table(state).and_then(|table| table.stamps.since(after)) {
+        Some(subjects) => Vec::from_iter(subjects.filter_map(|subject| match subject {
+            Subject::Service(name) => Some(files::directory(name)),
+            Subject::Node(_) => None,
+        })),
+        None => children(state, ROOT).iter().map(|entry| files::directory(&entry.name)).collect(),
+    };
+    let is_mirrored = |path: &Path| followers(state).any(|it| it.scopes.contains(&Scope::Tree(path.clone())));
+    let found = changed.into_iter().filter(|path| is_abandoned(state, path) && !is_mirrored(path));
+    found
+        .map(|path| FileEdit { known: state.node(&path).map(|it| it.modified_revision), path, new: None })
+        .collect()
 }
 
 /// A node fails with its agent, and is removed some time later.

@@ -36,7 +36,9 @@ mod start;
 mod door;
 
 pub use api::consul_routes;
+pub use bramah_consul::agent_calls::NODE as AGENT_HEADER;
 pub use bramah_consul::names::of_service as service_directory;
 pub use bramah_consul::probe::IpNet;
+pub use bramah_consul::problem::MAY_HAVE_BEEN_DONE;
 pub use options::ConsulOptions;
 pub use start::ConsulFront;

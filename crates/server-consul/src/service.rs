@@ -10,6 +10,8 @@ use bramah_consul::problem::{Problem, Result, unavailable};
 use bramah_consul::records::{Health, SERF_HEALTH};
 use bramah_dns::internal::{ConsulZone, consul_table};
 use bramah_machine::internal::consul::{Edit, Error, Operation, Rights, Terms};
+use bramah_machine::internal::{SHARING_VERSION, notice_at};
+use bramah_machine::{Path, State};
 use bramah_server_front::calls::Front;
 use bramah_server_front::etcd::CALL_LIMIT;
 use parking_lot::Mutex;
@@ -22,7 +24,7 @@ use crate::failures;
 use crate::heartbeats::Heartbeats;
 use crate::hub::{Freshness, Hub, Topic};
 use crate::options::ConsulOptions;
-use crate::writer::{Applied, Caller, Writer};
+use crate::writer::{self, Applied, Caller, Writer};
 
 /// A larger change, such as the removal of a node with many services, takes several calls.
 const FILES_PER_CALL: usize = 64;
@@ -124,8 +126,13 @@ impl Consul {
     }
 
     pub(crate) async fn write(&self, caller: &Caller, operation: Operation) -> Result<Applied> {
-        self.refuse_if_cut_off()?;
-        self.writer.call(caller, operation).await
+        // The leader's outcome is enough to answer a renewal.
+        let needs_only_leader = matches!(operation, Operation::Renew(_))
+            && self.front.cell.read(State::version) >= SHARING_VERSION;
+        if !(needs_only_leader && self.front.lasting_stall().is_some()) {
+            self.refuse_if_cut_off()?;
+        }
+        writer::call(&self.writer, caller, operation).await
     }
 
     /// Changes a node or its services. If somebody else changes the same files meanwhile, it begins again.
@@ -171,6 +178,15 @@ impl Consul {
             Ok(())
         };
         self.edit(&Caller::replica(), node, &change).await
+    }
+
+    /// Why and for how long all locks are withheld, if they are (guarantee L-10).
+    pub(crate) fn embargo(&self) -> Option<String> {
+        let notice = self
+            .front
+            .cell
+            .read(|state| state.delays_all_locks().then(|| notice_at(state, &Path::root()))?)?;
+        Some(format!("this lock is {notice}"))
     }
 
     /// Whether this is the node that all replicas are together.

@@ -115,7 +115,7 @@ async fn mind_time(consul: Arc<Consul>) {
     let leadership = consul.front.cell.leadership();
     loop {
         next_tick(&consul.front.cell, LOOK_EVERY).await;
-        consul.writer.expire();
+        consul.writer.settle_late_calls();
         if leadership.borrow().leader.is_some() && consul.front.outage().is_none() {
             *consul.last_contact.lock() = Instant::now();
         }

@@ -1,25 +1,18 @@
-//! Sends numbered calls to the cell (guarantee U-1). This replica computes the reply itself when it applies a call, so even a stale
-//! read here finds what its client has written.
+//! Turns operations of the table into calls of the [shared writer](bramah_server_front::writer).
 
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bramah_cell::internal::submit;
+use bramah_cell::ProposeError;
 use bramah_consul::problem::{Kind, Problem, Result};
-use bramah_machine::internal::consul::{Call, Error, FileEdit, Operation, Reply};
-use bramah_machine::internal::encode_tagged;
+use bramah_machine::internal::consul::{Call, Error, FileEdit, Operation, Reply, Session, Uuid, table};
+use bramah_machine::internal::{self, encode_tagged};
 use bramah_machine::{Principal, State};
 use bramah_server_front::audit::{Change, Sender};
-use bramah_server_front::calls::Front;
-use bramah_server_front::etcd::CALL_LIMIT;
 use bramah_server_front::identity::authenticator::Identity;
-use bramah_server_front::numbered_calls::{NumberedCalls, Unsent};
+use bramah_server_front::observer::Observer;
 use bramah_server_front::translate::propose_failure;
-use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
-use tokio::time::Instant;
+use bramah_server_front::writer::{self, Batching, Lane, Pending};
 
 use crate::failures;
 
@@ -40,124 +33,76 @@ impl Caller {
     }
 }
 
-pub(crate) struct Writer {
-    front: Arc<Front>,
-    sender: u64,
-    calls: Mutex<NumberedCalls<Waiting>>,
-    unsent: Notify,
-}
+pub(crate) type Writer = writer::Writer<PendingCall>;
 
-struct Waiting {
-    reply: oneshot::Sender<Result<Applied>>,
-    sent: Instant,
-    /// It is reported even if its caller has gone away.
+pub(crate) struct PendingCall {
     audited: Option<Box<(Sender, Change)>>,
+    /// The session of a renewal, as this replica has it. What a client sees of a session never changes.
+    renewing: Option<Box<(Uuid, Session)>>,
 }
 
-fn timed_out() -> Problem {
-    Kind::Unavailable { may_have_been_done: true }.because("the write has timed out, and may have been done")
+impl Pending for PendingCall {
+    type Applied = Applied;
+    type Failure = Problem;
+
+    const MAX_WRITES: usize = 8_192;
+
+    fn overloaded() -> Problem {
+        Kind::Overloaded.because("too many calls are under way at this replica; try again")
+    }
+
+    fn timed_out() -> Problem {
+        Kind::Unavailable { may_have_been_done: true }
+            .because("the write has timed out, and may have been done")
+    }
+
+    fn not_proposed(error: &ProposeError) -> Problem {
+        failures::of_cell(propose_failure(error))
+    }
+
+    fn renewed(&self, reply: &internal::Reply) -> Option<Applied> {
+        let internal::Reply::ConsulRenewal { is_alive } = *reply else { return None };
+        let (id, session) = self.renewing.as_deref()?;
+        Some(if is_alive { Ok(Reply::Session(session.clone())) } else { Err(Error::NoSession(*id)) })
+    }
+
+    fn report(self, observer: &Observer, applied: &Applied) {
+        if let Some((sender, change)) = self.audited.filter(|_| applied.is_ok()).map(|it| *it) {
+            observer.done(&Arc::new(sender), change);
+        }
+    }
 }
 
-impl Writer {
-    pub(crate) fn new(front: Arc<Front>, sender: u64) -> Arc<Writer> {
-        Arc::new(Writer { front, sender, calls: Mutex::default(), unsent: Notify::new() })
-    }
-
-    pub(crate) async fn call(self: &Arc<Self>, caller: &Caller, operation: Operation) -> Result<Applied> {
-        self.send(caller, operation)?.await.map_err(|_| timed_out())?
-    }
-
-    fn send(
-        self: &Arc<Self>,
-        caller: &Caller,
-        operation: Operation,
-    ) -> Result<oneshot::Receiver<Result<Applied>>> {
-        let (Caller { identity, address }, front) = (caller, &self.front);
-        let is_audited = address.is_some() && front.observer.wants_changes();
-        let sender = || Sender {
-            principal: identity.principal.clone(),
-            address: *address,
-            session: None,
-            over_http: true,
-        };
-        let audited =
-            is_audited.then(|| describe(&operation)).flatten().map(|change| Box::new((sender(), change)));
+pub(crate) async fn call(writer: &Arc<Writer>, caller: &Caller, operation: Operation) -> Result<Applied> {
+    let front = writer.front();
+    let principal = &caller.identity.principal;
+    let is_audited = caller.address.is_some() && front.observer.wants_changes();
+    let sender =
+        || Sender { principal: principal.clone(), address: caller.address, session: None, over_http: true };
+    let audited =
+        is_audited.then(|| describe(&operation)).flatten().map(|change| Box::new((sender(), change)));
+    let (lane, renewing) = match operation {
+        Operation::Renew(id) => (
+            Lane::Renewal,
+            front.cell.read(|state| Some(Box::new((id, table(state)?.sessions.get(id)?.clone())))),
+        ),
+        _ if caller.address.is_none() => (Lane::Upkeep, None),
+        _ => (Lane::Write, None),
+    };
+    let batching = match operation {
         // The leader holds a submission back as a whole while it waits for caches.
-        let goes_alone =
-            matches!(operation, Operation::Edit(_)) && front.cell.read(State::has_cached_subtrees);
-        let (from, conditions) = (
-            bramah_machine::Identity::sessionless(identity.principal.clone(), None),
-            front.conditions_of(identity),
-        );
-
-        let mut calls = self.calls.lock();
-        let origin = calls.origin(self.sender);
-        let encoded = encode_tagged(&from, &Call { origin, operation }, &conditions)
-            .map_err(|it| Kind::TooLarge.because(it))?;
-        let (earlier, (reply, awaited)) = (goes_alone.then(|| calls.take_unsent()), oneshot::channel());
-        let (full, is_first) = calls.push(&encoded, Waiting { reply, sent: Instant::now(), audited });
-        let own = goes_alone.then(|| calls.take_unsent());
-        drop(calls);
-        if is_first {
-            self.unsent.notify_one();
-        }
-        [earlier, full, own].into_iter().flatten().for_each(|unsent| self.submit(unsent));
-        Ok(awaited)
-    }
-
-    /// Submits the calls that arrive together, once the connections that are ready on this thread have had their turn.
-    pub(crate) async fn submit_calls(self: Arc<Self>) {
-        loop {
-            self.unsent.notified().await;
-            tokio::task::yield_now().await;
-            let unsent = self.calls.lock().take_unsent();
-            self.submit(unsent);
-        }
-    }
-
-    /// The queue of the cell limits how many calls are under way.
-    fn submit(self: &Arc<Self>, (requests, numbers): Unsent) {
-        if requests.is_empty() {
-            return;
-        }
-        // Shortly before the calls time out, so that the cell can still say that it has done nothing.
-        let (writer, deadline) = (Arc::clone(self), Instant::now() + CALL_LIMIT - Duration::from_millis(250));
-        let done = move |responses| {
-            if let Err(error) = responses {
-                writer.fail(numbers, &failures::of_cell(propose_failure(&error)));
-            }
-        };
-        submit(&self.front.cell, requests, deadline, Box::new(done));
-    }
-
-    fn fail(&self, numbers: Range<u64>, problem: &Problem) {
-        let mut calls = self.calls.lock();
-        numbers
-            .filter_map(|number| calls.take(number))
-            .for_each(|it| drop(it.reply.send(Err(problem.clone()))));
-    }
-
-    /// Fails the calls that are overdue. The entry of one may never arrive here, or only within a snapshot.
-    pub(crate) fn expire(&self) {
-        let overdue = self.calls.lock().overdue(|call| call.sent.elapsed() >= CALL_LIMIT);
-        self.fail(overdue, &timed_out());
-    }
-
-    pub(crate) fn deliver(&self, replies: Vec<(u64, Applied)>) {
-        let mut calls = self.calls.lock();
-        let answered =
-            Vec::from_iter(replies.into_iter().filter_map(|(number, it)| Some((calls.take(number)?, it))));
-        drop(calls);
-        if let Some((oldest, _)) = answered.first() {
-            self.front.admission.congestion.note_answer(oldest.sent.elapsed());
-        }
-        for (Waiting { reply, audited, .. }, applied) in answered {
-            if let Some((sender, change)) = audited.filter(|_| applied.is_ok()).map(|it| *it) {
-                self.front.observer.done(&Arc::new(sender), change);
-            }
-            let _ = reply.send(Ok(applied));
-        }
-    }
+        Operation::Edit(_) if front.cell.read(State::has_cached_subtrees) => Batching::Alone,
+        _ => Batching::Shared,
+    };
+    let reply = {
+        let from = bramah_machine::Identity::sessionless(principal.clone(), None);
+        let conditions = front.conditions_of(&caller.identity);
+        writer.send(PendingCall { audited, renewing }, lane, batching, |origin| {
+            encode_tagged(&from, &Call { origin, operation }, &conditions)
+                .map_err(|it| Kind::TooLarge.because(it))
+        })?
+    };
+    reply.await.map_err(|_| PendingCall::timed_out())?
 }
 
 /// The record for the audit log.

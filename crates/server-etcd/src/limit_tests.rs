@@ -58,7 +58,7 @@ fn begin_renewals(etcd: &Arc<Etcd>, port: u16, count: usize) {
 #[tokio::test]
 async fn writes_and_keep_alives_have_separate_limits_and_leases_end_beyond_both() {
     let (_folder, etcd) = without_replies().await;
-    let send = |operation| etcd.writer.send(&caller(1), operation).err();
+    let send = |operation| crate::writes::writer::send(&etcd.writer, &caller(1), operation).err();
     for (operation, limit) in [(Operation::Revoke(1), 32_768), (Operation::Renew(1), 16_384)] {
         (0..limit).for_each(|_| assert_eq!(send(operation.clone()), None));
         assert_eq!(send(operation), Some(Status::from(Error::TooManyRequests)));

@@ -36,7 +36,7 @@ use crate::watch::Hub;
 use crate::writes::lease_pacing::LeasePacing;
 use crate::writes::room::{Fit, fit};
 use crate::writes::write_delay::WriteDelay;
-use crate::writes::writer::{Sent, Writer};
+use crate::writes::writer::{Sent, Writer, send};
 
 /// How many leases are granted or revoked at the same time. Others wait for their turn, so that writes do not wait for them.
 const LEASE_CHANGES: usize = 128;
@@ -273,7 +273,7 @@ impl Handler {
         if !is_public && self.etcd.hub.is_restricted() {
             Box::pin(self.permit(|_| Ok(()))).await?;
         }
-        let Sent { reply, call } = self.etcd.writer.send(&self.caller, operation)?;
+        let Sent { reply, call } = send(&self.etcd.writer, &self.caller, operation)?;
         match reply.await.unwrap_or(Err(Status::TIMED_OUT))? {
             Err(Error::NoSpace) => Box::pin(self.write_after_compaction(call.operation)).await,
             Err(error @ (Error::TooManyRequests | Error::PermissionDenied)) => {
@@ -303,7 +303,7 @@ impl Handler {
             .map_err(|_| Error::TooManyRequests)?;
         loop {
             self.await_room(&operation, deadline).await?;
-            let Sent { reply, call } = self.etcd.writer.send(&self.caller, operation)?;
+            let Sent { reply, call } = send(&self.etcd.writer, &self.caller, operation)?;
             match reply.await.unwrap_or(Err(Status::TIMED_OUT))? {
                 Err(Error::NoSpace) => operation = call.operation,
                 result => return Ok(result?),

@@ -50,8 +50,7 @@ impl Etcd {
         tokio::spawn(cell.supervise("deadlines in the keyspace", async move {
             loop {
                 next_tick(&ticking, LOOK_EVERY).await;
-                writer.deliver_late_renewals();
-                writer.expire();
+                writer.settle_late_calls();
             }
         }));
         etcd

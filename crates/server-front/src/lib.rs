@@ -24,6 +24,7 @@ pub mod metrics;
 pub mod dns_directory;
 pub mod pinned;
 pub mod translate;
+pub mod stores;
 pub mod members;
 pub mod shared_settings;
 pub mod status;
@@ -39,7 +40,7 @@ pub mod testing;
 mod fuzz;
 
 pub use bridges::{etcd, mirrors};
-pub use calls::{grpc_callers, numbered_calls, observer, other_sessions};
+pub use calls::{grpc_callers, observer, other_sessions, writer};
 pub use sessions::{expiry, keep_alive_batcher, opening, watch_start};
 pub use transport::{connection, encryption, expected_cell, protocol};
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bramah_server_front::audit::Sender;
 use bramah_server_front::calls::{Deduplication, Front, SingleCall};
+use bramah_server_front::connection::Connection;
 use bramah_server_front::grpc_callers::{identify, refuse_strangers};
 use bramah_server_front::identity::authenticator::Identity;
 use bramah_server_front::metrics::{RequestKind, RequestOutcome};
@@ -129,6 +130,13 @@ impl Service {
     ) -> Result<(Identity, Sender), v1::Failure> {
         let admitting = async {
             let (identity, sender) = identify(&self.front, request)?;
+            self.front.count_calls(
+                &identity.principal,
+                Connection::of(request.extensions()).remote,
+                "grpc",
+                kind,
+                1,
+            );
             self.front.admission.rates.wait(&identity.principal, None).await?;
             Ok((identity, sender))
         };

@@ -17,10 +17,12 @@ import { Files } from "./files/view.js";
 import { Consul } from "./keyspace/consul.js";
 import { Keyspace } from "./keyspace/view.js";
 import { Cells } from "./lists/cells.js";
+import { Hosts } from "./lists/hosts.js";
 import { Locks } from "./lists/locks.js";
 import { Routes } from "./lists/routes.js";
 import { Services } from "./lists/services.js";
 import { Sessions } from "./lists/sessions.js";
+import { Usage } from "./lists/usage.js";
 
 const OVERVIEW = { name: "", title: "Overview", View: Overview };
 const VIEWS = [
@@ -32,10 +34,12 @@ const VIEWS = [
   { name: "routes", title: "Routes", View: Routes },
   { name: "keys", title: "Keys", View: Keyspace },
   { name: "consul", title: "Consul", View: Consul },
+  { name: "usage", title: "Usage", View: Usage },
   { name: "cells", title: "Cells", View: Cells },
 ];
-/** Has no tab of its own. */
+/** These have no tab of their own. */
 const REPLICA = { name: "replicas", title: "Replica", View: OneReplica };
+const HOSTS = { name: "hosts", title: "Hosts", View: Hosts };
 
 function useRoute() {
   const [hash, setHash] = useState(location.hash);
@@ -48,7 +52,7 @@ function useRoute() {
     });
   }, []);
   const { view, subject } = parseLink(hash);
-  return { current: [...VIEWS, REPLICA].find(({ name }) => name === view) ?? OVERVIEW, subject };
+  return { current: [...VIEWS, REPLICA, HOSTS].find(({ name }) => name === view) ?? OVERVIEW, subject };
 }
 
 /** @param {Polled<Status>} cell @param {boolean} onOverview The overview reports problems itself. */

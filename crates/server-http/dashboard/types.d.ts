@@ -128,8 +128,49 @@ export interface Handle {
   ephemeral: boolean;
 }
 
+export interface Page<Row> {
+  rows: Row[];
+  more: boolean;
+}
+
+export interface Part {
+  name: string;
+  entries: number;
+  bytes: number;
+  max_entries: number | null;
+  max_bytes: number | null;
+}
+
+export interface LockSummary {
+  name: string;
+  session: string | null;
+  holder: string | null;
+  principal: string | null;
+  waiters: number | null;
+  delay_left_ms: number | null;
+}
+
+export interface SessionSummary {
+  id: string;
+  name: string | null;
+  principal: string | null;
+  node: string | null;
+  lifetime_ms: number | null;
+  holding: number;
+  holds: string[];
+}
+
+export interface Host {
+  id: string;
+  name: string;
+  address: string;
+  instances: number;
+  checks: { name: string; status: "passing" | "warning" | "critical"; output: string }[];
+}
+
 export interface Service {
   name: string;
+  registered_as?: string;
   passing: number;
   warning: number;
   critical: number;
@@ -225,7 +266,7 @@ export interface Answers {
   sessions: { sessions: Session[]; more: boolean };
   "sessions/": SessionDetails;
   services: { services: Service[] };
-  "services/": { instances: Instance[]; hidden?: Instance[]; unchecked?: boolean };
+  "services/": { instances: Instance[]; hidden?: Instance[]; unchecked?: boolean; registered_as?: string };
   routes: { tables: string[] };
   "routes/": { error: string | null; count: number; routes: Route[]; certificates: Certificate[] };
   keyspace: {
@@ -241,6 +282,14 @@ export interface Answers {
   "keyspace/keys": { keys: (KeyVersion & { key: string })[]; more: boolean };
   "keyspace/key": KeyVersion & { value: string; truncated: boolean; lease_ttl: number | null; versions: KeyVersion[] };
   consul: { opened: boolean; keys: number; sessions: number; bytes: number };
+  "consul/hosts": Page<Host>;
+  "stores/locks": Page<LockSummary>;
+  "stores/sessions": Page<SessionSummary>;
+  "stores/usage": { total: Part; parts: Part[]; partial: boolean };
+  callers: {
+    callers: { principal: string; address: string; protocol: string; kind: string; calls: number }[];
+    missing_replicas: number[];
+  };
   "consul/keys": { keys: ConsulKey[]; more: boolean };
   "consul/key": ConsulKey & { value: string; truncated: boolean };
   "consul/sessions": {

@@ -39,6 +39,13 @@ pub(crate) const SESSION: Header = Header {
     form: "the `session` field from `POST /v1/sessions`",
 };
 
+pub(crate) const ETCD_TOKEN: Header = Header {
+    name: "Bramah-Etcd-Token",
+    about: "A token of etcd's Auth, whose user then counts for etcd's keys.",
+    pattern: "^[!-~]+$",
+    form: "the token that etcd's `Authenticate` returns",
+};
+
 pub(crate) const CALL: Header = Header {
     name: "Bramah-Call",
     about: "The sequence number of this write in a numbered session, starting at 1. A retry uses the same number.",

@@ -8,6 +8,7 @@ use bramah_server_front::connection::Connection;
 use bramah_server_front::etcd::flow;
 use bramah_server_front::expected_cell;
 use bramah_server_front::identity::authenticator::{Identity, http_token};
+use bramah_server_front::metrics::RequestKind;
 use bramah_server_front::protocol::{Flow, Protocol, is_grpc};
 use bramah_server_front::translate::THROUGH_MOUNT;
 use bramah_wire::limits::MAX_DEADLINE;
@@ -151,6 +152,12 @@ async fn call(
     let arrival = Arrival::now(&front.cell, &head.headers);
     let principal =
         identity.as_ref().map_or_else(|_| Principal::anonymous(), |identity| identity.principal.clone());
+    let kind = match route.method {
+        _ if route.is_urgent => RequestKind::KeepAlive,
+        Method::GET => RequestKind::Read,
+        _ => RequestKind::Write,
+    };
+    front.count_calls(&principal, Connection::of(&head.extensions).remote, "http", kind, 1);
     let turn = admit(context, head, principal, route.is_urgent).await?;
     // This comes first, because another cell would also refuse the token.
     expected_cell::check(&head.headers, front.cell.name())

@@ -21,6 +21,10 @@ use crate::Mirrors;
 use crate::comparison::Limits;
 use crate::listing::no_mirror;
 use crate::messages::{self, refused};
+use crate::survey::Survey;
+
+const NO_KEYS_OF_CONSUL: &str = "Consul's keys cannot be mirrored or switched, and /consul holds only their ACLs; copy them with \
+    `bramah cp -r --consul --from CELL`";
 
 /// How long a promotion waits for the source, which has usually failed.
 const COMPARISON_LIMIT: Duration = Duration::from_secs(2);
@@ -52,6 +56,9 @@ impl Mirrors {
         }
         let target = messages::scope(request.target, self.front.cell.name())?;
         self.permit(by, &target)?;
+        if matches!(verb, Verb::Add | Verb::HandOver) && self.is_of_consul(&target) {
+            return Err(invalid(NO_KEYS_OF_CONSUL));
+        }
         let (mut reply, version) = (ChangeReply::default(), self.front.cell.read(State::version));
         let (operation, command) = match verb {
             Verb::Add => {
@@ -216,7 +223,10 @@ impl Mirrors {
         if cell == self.front.cell.name() || cell == "local" {
             return Err(invalid("a cell cannot mirror itself; connect to the cell that is to hold the copy"));
         }
-        let summary = self.survey(&cell, &source, deadline).await?.summary;
+        let Survey { summary, is_of_consul, .. } = self.survey(&cell, &source, deadline).await?;
+        if is_of_consul {
+            return Err(invalid(NO_KEYS_OF_CONSUL));
+        }
         if summary.items == 0 && matches!(source, Scope::Tree(_)) {
             return Err(failure(Code::NotFound, format!("{source} does not exist in the cell {cell}")));
         }

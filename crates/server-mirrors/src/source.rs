@@ -50,13 +50,14 @@ impl Mirrors {
             self.check_addressed(&identity, &source.cell).await?;
             let mut summary = Summary::default();
             summary.history = self.front.cell.read(|state| state.history().id);
-            return Ok(SourceSummary { summary: encode(&summary)?, mirrors: Vec::new() });
+            return Ok(SourceSummary { summary: encode(&summary)?, ..SourceSummary::default() });
         }
         let scope = self.own_scope(&identity, Some(source)).await?;
         let mirrors =
             self.front.cell.view().mirrors_behind(&scope).map(|it| self.mirror_status(it)).collect();
+        let is_of_consul = self.is_of_consul(&scope);
         let summary = self.read(move |state| state.mirror_summary(&identity.principal, &scope)).await?;
-        Ok(SourceSummary { summary: encode(&summary)?, mirrors })
+        Ok(SourceSummary { summary: encode(&summary)?, mirrors, is_of_consul })
     }
 
     pub(crate) fn serve(

@@ -1,5 +1,6 @@
 //! Asks the source of a mirror about itself.
 
+use bramah_machine::internal::consul;
 use bramah_machine::mirror::{Mirror, Scope, Summary};
 use bramah_server_front::translate::invalid;
 use bramah_wire::mirrors::{MirrorStatus, Source};
@@ -16,9 +17,16 @@ pub(crate) struct Survey {
     pub(crate) summary: Summary,
     /// The mirrors by which the source itself copies the data.
     pub(crate) mirrors: Vec<MirrorStatus>,
+    pub(crate) is_of_consul: bool,
 }
 
 impl Mirrors {
+    /// Whether a scope of this cell looks like Consul's keys.
+    pub(crate) fn is_of_consul(&self, scope: &Scope) -> bool {
+        matches!(scope, Scope::Tree(path) if consul::folder_of(path).is_some())
+            && self.front.cell.read(|state| consul::table(state).is_some())
+    }
+
     /// Asks the replicas that the list of cells has.
     pub(crate) async fn survey(
         &self,
@@ -45,7 +53,12 @@ impl Mirrors {
     pub(crate) async fn survey_at(&self, source: Source, address: &str) -> Result<Survey, Failure> {
         let mut client = self.dialer.connect(&source.cell, address).await?;
         let answer = client.summarize(source).await.map_err(from_status)?.into_inner();
-        Ok(Survey { address: address.to_owned(), summary: decode(&answer.summary)?, mirrors: answer.mirrors })
+        Ok(Survey {
+            address: address.to_owned(),
+            summary: decode(&answer.summary)?,
+            mirrors: answer.mirrors,
+            is_of_consul: answer.is_of_consul,
+        })
     }
 
     /// Refuses a source that copies the mirror's own target. The state finds cycles by histories, but a restore changes those.

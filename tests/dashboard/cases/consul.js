@@ -51,3 +51,22 @@ test("Consul's keys show their value, flags and holder, also on a phone", async 
   await put(`session/destroy/${ID}`);
   await sees(page, ".key", "nobody holds it");
 });
+
+test("locks, sessions, usage and hosts cover Consul's clients, and services have their owners' names", async (t) => {
+  const { ID } = await put("session/create", { Name: "nightly", LockDelay: "0s" });
+  await put(`kv/jobs/nightly?acquire=${ID}`, "");
+  await put("agent/service/register", { Name: "node_exporter", Port: 9100 });
+  const page = await open(t, "#/locks");
+  await sees(page, "tbody", `jobs/nightly nightly on west ${ID}`);
+  assert.doesNotMatch(await page.locator("h1").innerText(), /No lock/);
+  await page.goto("/#/sessions");
+  await sees(page, "tbody", `nightly on west ${ID} anonymous jobs/nightly no limit`);
+  await page.goto("/#/usage");
+  await sees(page, "tbody", "anonymous 127.0.0.1 consul write");
+  await sees(page, "tbody", "many/ 850 B 120");
+  await page.goto("/#/services");
+  await sees(page, "tbody", "node_exporter 1 passing");
+  await page.getByRole("link", { name: "See the hosts" }).click();
+  await sees(page, "tbody", "Host-A 127.0.0.1 ready: critical <img src=x> 503 disk: warning 91% full alive: passing 1");
+  await put(`session/destroy/${ID}`);
+});

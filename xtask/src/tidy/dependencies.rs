@@ -26,7 +26,11 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("server-grpc", &["cell", "machine", "server-front", "wire"], &["metrics"]),
     ("server-etcd", &["cell", "etcd", "machine", "server-front", "wire"], &["fuzz"]),
     ("server-consul", &["cell", "consul", "dns", "machine", "server-front", "wire"], &[]),
-    ("server-http", &["cell", "etcd", "machine", "metrics", "routes", "server-front", "wire"], &["fuzz"]),
+    (
+        "server-http",
+        &["cell", "consul", "etcd", "machine", "metrics", "routes", "server-front", "wire"],
+        &["fuzz"],
+    ),
     ("server-backups", &["cell", "machine", "server-front"], &[]),
     ("server-mirrors", &["cell", "machine", "server-front", "wire"], &[]),
     ("server-relay", &["cell", "server-front", "server-port", "wire"], &[]),

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         &["get", "set", "ls", "tree", "stat", "mkdir", "rm", "cp", "counter", "txn", "watch"],
     ),
     ("Coordinate and serve", &["lock", "elect", "queue", "run", "service", "route", "proxy", "agent"]),
-    ("Operate", &["status", "top", "ready", "member", "backup", "session", "quota"]),
+    ("Operate", &["status", "top", "ready", "member", "backup", "session", "du", "quota"]),
     ("Secure", &["cert", "token", "acl"]),
     ("Work with etcd and other cells", &["etcd", "cell", "mount", "mirror"]),
     ("Install", &["completions", "man-pages"]),

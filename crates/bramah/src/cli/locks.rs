@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::RunArgs;
 use super::path::parse_path;
+use super::{RunArgs, StoreFlags};
 use crate::input;
 
 /// `bramah lock`.
@@ -62,11 +62,16 @@ fn parse_period(text: &str) -> Result<Duration, String> {
 #[derive(Debug, Subcommand)]
 pub enum LockCommand {
     /// Show who holds each lock, who waits for it, and since when
+    ///
+    /// Without arguments, it shows all three stores. etcd's locks and elections are recognised by their keys NAME/LEASE, as etcdctl and
+    /// the Lock service write them. Other keys with a lease are in `bramah session ls`.
     #[command(visible_alias = "list")]
     Ls {
-        /// Only this node and everything below it
-        #[arg(default_value = "/", value_parser = input::node)]
-        below: String,
+        /// Only this node and everything below it, or only this prefix of keys
+        below: Option<String>,
+        /// The store.
+        #[command(flatten)]
+        flags: StoreFlags,
     },
 }
 
@@ -170,21 +175,28 @@ Exit code 0: the guards held; 1: they did not hold, and the --else operations we
 /// `bramah quota …`.
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
-    /// Show a directory's usage and limits
+    /// List the quotas of all stores, with their usage
+    #[command(visible_alias = "list")]
+    Ls(StoreFlags),
+    /// Show the usage and the limits of a directory or a prefix
     Get {
-        /// The directory
-        #[arg(default_value = "/", value_parser = input::node)]
-        path: String,
+        /// The directory, or the prefix of keys [default: / or all keys]
+        path: Option<String>,
+        /// The store.
+        #[command(flatten)]
+        flags: StoreFlags,
     },
-    /// Set the quota of a directory and everything below it; omitting a flag removes that limit
+    /// Set the quota of a directory and everything below it, or of a prefix; omitting a flag removes that limit
     Set {
-        /// The directory
-        #[arg(value_parser = input::node)]
+        /// The directory, or the prefix of keys
         path: String,
-        /// Maximum number of nodes
-        #[arg(long)]
+        /// The store.
+        #[command(flatten)]
+        flags: StoreFlags,
+        /// Maximum number of nodes or keys
+        #[arg(long, visible_alias = "entries")]
         nodes: Option<u64>,
-        /// Maximum total size of the contents, such as 65536 or 8GiB
+        /// Maximum total size of the contents, or of the keys with their values, such as 65536 or 8GiB
         #[arg(long, value_parser = input::bytes)]
         bytes: Option<u64>,
     },
@@ -193,22 +205,26 @@ pub enum QuotaCommand {
 /// `bramah session …`.
 #[derive(Debug, Subcommand)]
 pub enum SessionCommand {
-    /// List sessions with their clients, start times and what they hold
+    /// List the sessions and leases of all stores, with their clients and what they hold
     #[command(visible_alias = "list")]
-    Ls,
+    Ls(StoreFlags),
     /// Show a session's locks, other handles and client address
-    Show {
-        /// The session ID
-        #[arg(value_parser = input::number)]
-        session: u64,
-    },
+    Show(SessionName),
     /// End a session, and wait until its client has given up its locks or its lease has run out
+    ///
+    /// etcd's leases and Consul's sessions end at once. Their holders are not waited for.
     #[command(visible_aliases = ["remove", "rm"])]
-    End {
-        /// The session ID
-        #[arg(value_parser = input::number)]
-        session: u64,
-    },
+    End(SessionName),
+}
+
+/// A session or a lease.
+#[derive(Debug, Args)]
+pub struct SessionName {
+    /// The ID, as `bramah session ls` shows it
+    pub session: String,
+    /// The store.
+    #[command(flatten)]
+    pub flags: StoreFlags,
 }
 
 /// `bramah tree`.

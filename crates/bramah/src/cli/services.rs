@@ -16,7 +16,7 @@ pub enum ServiceCommand {
     /// Register an instance permanently: it stays until it is deregistered
     Register {
         /// The service
-        #[arg(value_parser = parse_name)]
+        #[arg(value_parser = parse_service_name)]
         service: String,
         /// The instance name, unique within the service
         #[arg(value_parser = parse_id)]
@@ -32,7 +32,6 @@ pub enum ServiceCommand {
     #[command(visible_aliases = ["remove", "rm"])]
     Deregister {
         /// The service
-        #[arg(value_parser = parse_registered_name)]
         service: String,
         /// The instance name
         #[arg(value_parser = parse_id)]
@@ -48,7 +47,6 @@ pub enum ServiceCommand {
     /// Show the instances of a service
     Lookup {
         /// The service
-        #[arg(value_parser = parse_registered_name)]
         service: String,
         /// Only instances that receive traffic: all except critical ones
         #[arg(long)]
@@ -60,7 +58,6 @@ pub enum ServiceCommand {
     /// Print the instances of a service, and then each change
     Watch {
         /// The service
-        #[arg(value_parser = parse_registered_name)]
         service: String,
         /// Skip the list and print the changes from this revision on, if the cell still retains them
         #[arg(long)]
@@ -73,7 +70,7 @@ pub enum ServiceCommand {
     /// the same service, only one is active
     Check {
         /// The service
-        #[arg(value_parser = parse_name, required_unless_present = "all")]
+        #[arg(value_parser = parse_service_name, required_unless_present = "all")]
         service: Option<String>,
         /// Check all services, including those that appear later
         #[arg(long, conflicts_with = "service")]
@@ -85,7 +82,6 @@ pub enum ServiceCommand {
 #[derive(Debug, Args)]
 pub struct InstanceName {
     /// The service
-    #[arg(value_parser = parse_registered_name)]
     pub service: String,
     /// The instance name
     #[arg(value_parser = parse_id)]
@@ -96,7 +92,7 @@ pub struct InstanceName {
 #[derive(Debug, Args)]
 pub struct RunServiceArgs {
     /// The service that the command is an instance of
-    #[arg(long, value_parser = parse_name)]
+    #[arg(long, value_parser = parse_service_name)]
     pub service: String,
     /// The instance name [default: host name and port]
     #[arg(long, value_parser = parse_id)]
@@ -130,7 +126,7 @@ pub struct InstanceArgs {
     #[arg(long, default_value_t = 1)]
     pub weight: u32,
     /// The instance's zone
-    #[arg(long, value_parser = parse_name)]
+    #[arg(long, value_parser = parse_service_name)]
     pub zone: Option<String>,
     /// A tag to select instances by; may be repeated
     #[arg(long = "tag", value_name = "TAG", value_parser = parse_tag)]
@@ -205,19 +201,9 @@ impl InstanceArgs {
     }
 }
 
-fn parse_name(text: &str) -> Result<String, String> {
+pub(crate) fn parse_service_name(text: &str) -> Result<String, String> {
     let problem = || "use 1 to 63 characters of a to z, 0 to 9 and '-', with no '-' at either end".to_owned();
     is_name(text).then(|| text.to_owned()).ok_or_else(problem)
-}
-
-/// Consul's API takes any name, so people may know a service by one that the registry does not have.
-fn parse_registered_name(text: &str) -> Result<String, String> {
-    parse_name(text).map_err(|rule| {
-        format!(
-            "{rule}; if it was registered through Consul's API, its name here is {}",
-            bramah_agent::service_name(text)
-        )
-    })
 }
 
 fn parse_id(text: &str) -> Result<String, String> {

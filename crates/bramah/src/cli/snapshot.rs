@@ -41,7 +41,7 @@ pub enum SnapshotCommand {
         #[command(flatten)]
         store: StoreArgs,
     },
-    /// Show the largest deletions in the archive, each with the point to restore to
+    /// Show the largest deletions in the archive, each with the command that undoes it
     Deletions(DeletionsArgs),
     /// Check that everything can be restored: replay the archive, compare digests, and restore into a temporary folder
     Verify(SearchArgs),

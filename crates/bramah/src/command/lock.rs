@@ -4,15 +4,18 @@ use std::io::{IsTerminal, stderr};
 use std::time::Duration;
 
 use bramah_client::{Client, Error, JobTurn, Lock, LockPage, LockParty, Sequencer};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::connect::{client, client_for_lock};
 use super::holding::{
     checking_early, explaining_wait, lost_or_in_jeopardy, wait_for_former_holders, withheld,
 };
 use super::job::{self, Ended, Job, Launch, Signals, asked_to_end};
+use super::stores::holders::{Locks, beside_tree};
+use super::stores::{Api, Store, name_in, note_consul_directory};
 use super::{PAGE, table};
-use crate::cli::{LockArgs, LockCommand, Shared};
+use crate::cli::{LockArgs, LockCommand, Shared, StoreFlags};
+use crate::numbers::since;
 use crate::output::{Exit, Failure, Printer};
 
 /// Maximum lock-delay (guarantee L-5).
@@ -21,7 +24,7 @@ pub(super) const MAX_LOCK_DELAY: Duration = Duration::from_secs(60);
 /// Runs `bramah lock`.
 pub async fn run(shared: &Shared, args: LockArgs) -> Result<(), Failure> {
     match (&args.command, &args.name) {
-        (Some(LockCommand::Ls { below }), _) => list(shared, below).await,
+        (Some(LockCommand::Ls { below, flags }), _) => list(shared, below.as_deref(), flags).await,
         (None, Some(name)) => {
             let mut signals = Signals::install()?;
             let done = hold(shared, &args, name, &mut signals).await;
@@ -202,7 +205,25 @@ pub(super) fn after(ended: Ended, what: &str) -> Result<(), Failure> {
     }
 }
 
-async fn list(shared: &Shared, below: &str) -> Result<(), Failure> {
+async fn list(shared: &Shared, below: Option<&str>, flags: &StoreFlags) -> Result<(), Failure> {
+    let chosen = flags.store();
+    let name = name_in(chosen, below)?;
+    let ((mut text, mut json), prefix) = match chosen {
+        Store::Tree => (list_of_tree(shared, &name).await?, (name == "/").then_some("")),
+        Store::Etcd | Store::Consul => ((String::new(), json!({})), Some(&*name)),
+    };
+    if let Some(prefix) = prefix {
+        let api = Api::connect(shared, &flags.user).await;
+        let locks =
+            Locks::of(&api, &beside_tree(chosen), |api, store| api.locks(store, prefix, usize::MAX)).await;
+        let locks = if chosen == Store::Tree { locks } else { locks.or_failure()? };
+        locks.report(&mut text, &mut json);
+    }
+    Printer { json: shared.is_json() }.answer(text.trim_start(), json)
+}
+
+async fn list_of_tree(shared: &Shared, below: &str) -> Result<(String, Value), Failure> {
+    note_consul_directory(shared, below);
     let client = client(shared).await?;
     let locks = all_locks(&client, below).await;
     client.close().await;
@@ -236,7 +257,7 @@ async fn list(shared: &Shared, below: &str) -> Result<(), Failure> {
             false => format!("\nthe locks in {} are {}", it.scope, it.message),
         };
     }
-    Printer { json: shared.is_json() }.answer(text, json!({ "locks": locks, "withheld": withheld }))
+    Ok((text, json!({ "locks": locks, "withheld": withheld })))
 }
 
 async fn all_locks(client: &Client, below: &str) -> Result<LockPage, Error> {
@@ -257,28 +278,4 @@ async fn all_locks(client: &Client, below: &str) -> Result<LockPage, Error> {
 fn who(party: &LockParty) -> String {
     let principal = if party.principal.is_empty() { String::new() } else { format!(", {}", party.principal) };
     format!("{} (session {}{principal})", party.client, party.session)
-}
-
-/// A duration in readable form.
-pub(super) fn since(milliseconds: u64) -> String {
-    let seconds = milliseconds / 1_000;
-    match seconds {
-        0 => format!("{milliseconds} ms"),
-        1..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} days", seconds / 86_400),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_are_short() {
-        let milliseconds = [900, 1_000, 119_999, 120_000, 7_200_000, 172_800_000];
-        let texts = milliseconds.map(since);
-        assert_eq!(texts, ["900 ms", "1 s", "119 s", "2 min", "2 h", "2 days"]);
-    }
 }

@@ -9,11 +9,10 @@ use bramah_client::{
 use serde_json::{Value, json};
 
 use super::connect::{client, status_builder};
-use super::lock::since;
 use super::table;
 use crate::cli::{Consent, DiffSide, DiscardArgs, MirrorCommand, MirrorName, Shared};
 use crate::input;
-use crate::numbers::{with_noun, with_separators};
+use crate::numbers::{since, with_noun, with_separators};
 use crate::output::{Failure, Printer};
 
 /// How long `bramah status` waits for the mirrors.

@@ -9,26 +9,3 @@ pub(super) fn bar(verb: &str, is_shown: bool) -> ProgressBar {
     ProgressBar::with_draw_target(Some(0), target)
         .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
-
-/// What became of a node or key that was to be copied.
-#[derive(Clone, Copy)]
-pub(super) enum Copied {
-    Written,
-    /// The copy was there already.
-    Unchanged,
-    /// It belongs to a session or a lease, or was deleted meanwhile.
-    Skipped,
-}
-
-/// Counts nodes or keys, in the order of the variants of [`Copied`].
-pub(super) struct Tally {
-    pub(super) bar: ProgressBar,
-    pub(super) counts: [u64; 3],
-}
-
-impl Tally {
-    pub(super) fn add(&mut self, copied: Copied) {
-        self.counts[copied as usize] += 1;
-        self.bar.inc(1);
-    }
-}

@@ -15,8 +15,14 @@ pub async fn run(shared: &Shared, command: QueueCommand) -> Result<(), Failure> 
     let printer = Printer { json: shared.is_json() };
     match command {
         QueueCommand::Put { queue, value, file } => {
-            let item =
-                contents(&SetArgs { path: queue.clone(), value, file, if_generation: None, parents: true })?;
+            let item = contents(&SetArgs {
+                path: queue.clone(),
+                value,
+                file,
+                if_generation: None,
+                parents: true,
+                flags: Default::default(),
+            })?;
             let number =
                 with_client(shared, async |client| Ok(client.work_queue(&queue).put(item).await?)).await?;
             printer.answer(

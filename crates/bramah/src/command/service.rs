@@ -1,17 +1,20 @@
 //! `bramah service`: registers, finds, follows and checks the instances of services.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bramah_client::discovery::{
     Change, Health, Instance, Registered, Registry, Snapshot, Update, is_same_check,
 };
 use bramah_client::{Client, Error};
+use bramah_server::internal::service_directory;
 use serde_json::{Value, json};
 
 use super::connect::{client, long_client};
 use super::job::Signals;
+use super::stores::Api;
 use super::table;
-use crate::cli::{InstanceArgs, InstanceName, ServiceCommand, Shared};
+use crate::cli::{EtcdUser, InstanceArgs, InstanceName, ServiceCommand, Shared, parse_service_name};
 use crate::log::{self, LogFormat};
 use crate::output::{Exit, Failure, Printer, until_reader_is_gone};
 
@@ -19,7 +22,15 @@ use crate::output::{Exit, Failure, Printer, until_reader_is_gone};
 const DRAINS_SINCE: u32 = 6;
 
 /// Runs the command.
-pub async fn run(shared: &Shared, command: ServiceCommand) -> Result<(), Failure> {
+pub async fn run(shared: &Shared, mut command: ServiceCommand) -> Result<(), Failure> {
+    if let ServiceCommand::Deregister { service, .. }
+    | ServiceCommand::Drain(InstanceName { service, .. })
+    | ServiceCommand::Undrain(InstanceName { service, .. })
+    | ServiceCommand::Lookup { service, .. }
+    | ServiceCommand::Watch { service, .. } = &mut command
+    {
+        *service = directory_of(shared, service).await?;
+    }
     match command {
         ServiceCommand::Register { service, id, address, instance } => {
             register(shared, &service, &id, address, &instance).await
@@ -34,6 +45,26 @@ pub async fn run(shared: &Shared, command: ServiceCommand) -> Result<(), Failure
         ServiceCommand::Watch { service, from, count } => watch(shared, &service, from, count).await,
         ServiceCommand::Check { service, .. } => check(shared, service.as_deref()).await,
     }
+}
+
+/// Consul's API takes any name, so people may know a service by one that the registry does not have.
+async fn directory_of(shared: &Shared, name: &str) -> Result<String, Failure> {
+    let Err(rule) = parse_service_name(name) else { return Ok(name.to_owned()) };
+    let directory = service_directory(name);
+    if given_names(shared).await.contains_key(&directory) {
+        return Ok(directory);
+    }
+    let next = format!("if it is registered through Consul's API, its name here is {directory}");
+    Err(Failure::usage(format!("invalid service name {name:?}: {rule}")).with_next(next))
+}
+
+/// The names that their owners gave to services, by their directories. Where the cell cannot tell, the directories serve.
+async fn given_names(shared: &Shared) -> BTreeMap<String, String> {
+    let asking = async { Api::connect(shared, &EtcdUser::default()).await?.get::<Value>("services").await };
+    let listed = asking.await.unwrap_or_default();
+    let names =
+        |it: &Value| Some((it["name"].as_str()?.to_owned(), it["registered_as"].as_str()?.to_owned()));
+    listed["services"].as_array().into_iter().flatten().filter_map(names).collect()
 }
 
 async fn register(
@@ -164,12 +195,13 @@ async fn list(shared: &Shared) -> Result<(), Failure> {
     let (names, snapshot, unchecked) = read?;
     let mut table = table::new(["service", "instances", "passing", "warning", "critical"]);
     let mut listed = Vec::new();
+    let given = given_names(shared).await;
     for name in names {
         let count = |health| snapshot.instances(&name).filter(|one| one.instance.health == health).count();
         let [passing, warning, critical] = [Health::Passing, Health::Warning, Health::Critical].map(count);
         let instances = passing + warning + critical;
         table.add_row([
-            &*name,
+            &given.get(&name).unwrap_or(&name).escape_debug().to_string(),
             &format!("{instances}"),
             &format!("{passing}"),
             &format!("{warning}"),
@@ -177,7 +209,7 @@ async fn list(shared: &Shared) -> Result<(), Failure> {
         ]);
         listed.push(json!({
             "service": name, "instances": instances, "passing": passing, "warning": warning, "critical": critical,
-            "unchecked": unchecked.iter().any(|it| **it == name),
+            "unchecked": unchecked.iter().any(|it| **it == name), "registered_as": given.get(&name),
         }));
     }
     warn_of_invalid(&snapshot);

@@ -4,14 +4,18 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use bramah_client::{Client, Code, Error, OpenHandle, SessionDetails, SessionEntry};
+use bramah_server::internal::consul::Uuid;
+use bramah_server::internal::stores::SessionSummary;
 use futures_util::future::join_all;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::connect::{builder, client, status_builder, status_of_all};
-use super::lock::since;
+use super::stores::holders::{self, Sessions, beside_tree};
+use super::stores::{Api, Keys, Store};
 use super::{PAGE, table};
-use crate::cli::{SessionCommand, Shared};
-use crate::numbers::with_separators;
+use crate::cli::{SessionCommand, SessionName, Shared, StoreFlags};
+use crate::input;
+use crate::numbers::{since, with_separators};
 use crate::output::{Failure, Printer};
 
 /// A client that is connected confirms the end of its session sooner than this.
@@ -20,18 +24,63 @@ const EXPLAIN_AFTER: Duration = Duration::from_secs(1);
 /// Runs the command.
 pub async fn run(shared: &Shared, command: SessionCommand) -> Result<(), Failure> {
     let printer = Printer { json: shared.is_json() };
-    match command {
-        SessionCommand::Ls => list(shared).await,
-        SessionCommand::Show { session } => {
-            let (_, details) = find(shared, session).await?;
-            printer.answer(describe(&details), json!(details))
+    let (SessionName { session, flags }, ends) = match command {
+        SessionCommand::Ls(flags) => return list(shared, &flags).await,
+        SessionCommand::Show(name) => (name, false),
+        SessionCommand::End(name) => (name, true),
+    };
+    let id = input::bare(&session).to_lowercase();
+    let store = store_of(&id, flags.store());
+    let (text, json) = match Keys::connect(shared, store, &flags.user).await? {
+        None => {
+            let number = input::number(&session).map_err(|why| {
+                Failure::usage(format!("{session:?} is not the ID of a session: {why}"))
+                    .with_next("for a lease of etcd, add --keys")
+            })?;
+            let (replica, details) = find(shared, number).await?;
+            let details = if ends { end(shared, &replica, details).await? } else { details };
+            (describe(&details), json!(details))
         }
-        SessionCommand::End { session } => {
-            let (replica, details) = find(shared, session).await?;
-            let details = end(shared, &replica, details).await?;
-            printer.answer(format!("ended {}", describe(&details)), json!(details))
+        Some(keys) => {
+            let found = find_in(&Api::connect(shared, &flags.user).await?, store, &id).await?;
+            if ends {
+                keys.end_session(&found.id).await?;
+                eprintln!(
+                    "warning: its holder was not waited for, and may go on working until it notices the loss"
+                );
+            }
+            let heading = format!("{} {} {}", holders::noun(store), found.id, holders::client(&found));
+            (
+                format!("{}\n  holds {}", heading.trim_end(), holders::holdings(&found, usize::MAX)),
+                json!(found),
+            )
         }
+    };
+    printer.answer(if ends { format!("ended {text}") } else { text }, json)
+}
+
+/// An ID needs no flag if only one store can have it. The tree's are decimal.
+fn store_of(id: &str, chosen: Store) -> Store {
+    let is_lease = id.len() == 16
+        && u64::from_str_radix(id, 16).is_ok()
+        && (id.starts_with('0') || id.parse::<u64>().is_err());
+    match chosen {
+        Store::Tree if Uuid::parse(id).is_some() => Store::Consul,
+        Store::Tree if is_lease => Store::Etcd,
+        chosen => chosen,
     }
+}
+
+async fn find_in(api: &Api, store: Store, id: &str) -> Result<SessionSummary, Failure> {
+    // The key of a lock has its lease without the zeros in front.
+    let id = if store == Store::Etcd { format!("{id:0>16}") } else { id.to_owned() };
+    let found = api.sessions(store, &id, 1).await?.into_iter().find(|session| session.id == id);
+    found.ok_or_else(|| {
+        Failure::not_found(format!(
+            "there is no {} {id} that you may see; it may have ended",
+            holders::noun(store)
+        ))
+    })
 }
 
 async fn end(shared: &Shared, replica: &str, details: SessionDetails) -> Result<SessionDetails, Error> {
@@ -100,7 +149,21 @@ fn describe(details: &SessionDetails) -> String {
     lines.join("\n")
 }
 
-async fn list(shared: &Shared) -> Result<(), Failure> {
+async fn list(shared: &Shared, flags: &StoreFlags) -> Result<(), Failure> {
+    let chosen = flags.store();
+    let (mut text, mut json) = match chosen {
+        Store::Tree => list_of_tree(shared).await?,
+        Store::Etcd | Store::Consul => (String::new(), json!({})),
+    };
+    let api = Api::connect(shared, &flags.user).await;
+    let sessions =
+        Sessions::of(&api, &beside_tree(chosen), |api, store| api.sessions(store, "", usize::MAX)).await;
+    let sessions = if chosen == Store::Tree { sessions } else { sessions.or_failure()? };
+    sessions.report(&mut text, &mut json);
+    Printer { json: shared.is_json() }.answer(text.trim_start(), json)
+}
+
+async fn list_of_tree(shared: &Shared) -> Result<(String, Value), Failure> {
     let client = client(shared).await?;
     let sessions = all_sessions(&client).await;
     client.close().await;
@@ -117,7 +180,7 @@ async fn list(shared: &Shared) -> Result<(), Failure> {
             since(session.open_for_ms),
         ]);
     }
-    Printer { json: shared.is_json() }.answer(table.trim_fmt(), json!({ "sessions": sessions }))
+    Ok((table.trim_fmt(), json!({ "sessions": sessions })))
 }
 
 async fn all_sessions(client: &Client) -> Result<Vec<SessionEntry>, Error> {

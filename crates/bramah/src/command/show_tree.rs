@@ -4,6 +4,7 @@ use bramah_client::{Client, Code, DirectoryEntry, Kind};
 use serde_json::{Value, json};
 
 use super::connect::client;
+use super::stores::note_consul_directory;
 use super::tree::{kind_mark, stat_json};
 use crate::cli::{Shared, TreeArgs};
 use crate::output::{Failure, Printer};
@@ -16,6 +17,7 @@ struct Branch {
 
 /// Prints the tree. Each directory is read separately, so a change meanwhile may be visible in part.
 pub async fn run(shared: &Shared, args: TreeArgs) -> Result<(), Failure> {
+    note_consul_directory(shared, &args.path);
     let client = client(shared).await?;
     let read = read(&client, args.path.clone(), args.depth).await;
     client.close().await;

@@ -13,7 +13,7 @@ use self::survey::{Replica, Survey, link_json, problem_json};
 use super::connect::{status_builder, status_replies_of_all};
 use super::table;
 use crate::cli::{Shared, StatusArgs};
-use crate::numbers::{with_noun, with_separators};
+use crate::numbers::{bytes, with_noun, with_separators};
 use crate::output::{Exit, Failure, Printer};
 
 /// Asks every replica, and shows the answers and which ones do not answer.
@@ -329,18 +329,6 @@ fn row(replica: &Replica, status: &ReplicaStatus, is_well: bool, digest: bool) -
         state,
         status.sync_us.map(sync).unwrap_or_default(),
     ]
-}
-
-/// A size in readable form.
-pub(super) fn bytes(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut size = bytes as f64;
-    let mut unit = 0;
-    while size >= 1024.0 && unit + 1 < UNITS.len() {
-        size /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{bytes} B") } else { format!("{size:.1} {}", UNITS[unit]) }
 }
 
 /// The latency of a sync in readable form, and whether it is high.

@@ -77,28 +77,32 @@ fn warn_of_lists(path: &str, contents: &[u8]) {
 }
 
 pub(super) fn contents(args: &SetArgs) -> Result<Bytes, Failure> {
+    contents_up_to(args, MAX_CONTENTS_BYTES)
+}
+
+pub(super) fn contents_up_to(args: &SetArgs, limit: u64) -> Result<Bytes, Failure> {
     match (&args.file, &args.value) {
         (Some(path), _) if path.as_os_str() != "-" => {
             let name = path.display().to_string();
             let file = File::open(path);
-            read(file.map_err(|error| Failure::usage(format!("cannot open {name}: {error}")))?, &name)
+            read(file.map_err(|error| Failure::usage(format!("cannot open {name}: {error}")))?, &name, limit)
         }
         (None, Some(value)) if value != "-" => Ok(Bytes::copy_from_slice(value.as_bytes())),
-        (None, None) => unasked_input(&args.path),
-        _ => read(std::io::stdin().lock(), "standard input"),
+        (None, None) => unasked_input(&args.path, limit),
+        _ => read(std::io::stdin().lock(), "standard input", limit),
     }
 }
 
 /// Reads standard input when the user did not explicitly choose it: perhaps the contents came from a variable
 /// without a value, or looked like a flag. Empty input therefore means missing contents, unless it comes from
 /// a pipe or a file.
-fn unasked_input(path: &str) -> Result<Bytes, Failure> {
+fn unasked_input(path: &str, limit: u64) -> Result<Bytes, Failure> {
     let stdin = std::io::stdin();
     if stdin.is_terminal() {
         // If the message cannot be printed, there is no terminal.
         let _ = writeln!(std::io::stderr(), "Type the contents of {path}, and end them with Ctrl-D.");
     }
-    let contents = read(stdin.lock(), "standard input")?;
+    let contents = read(stdin.lock(), "standard input", limit)?;
     if !contents.is_empty() || !is_device(&stdin) {
         return Ok(contents);
     }
@@ -114,12 +118,12 @@ fn is_device(stdin: &Stdin) -> bool {
     file.and_then(|file| file.metadata()).is_ok_and(|known| known.file_type().is_char_device())
 }
 
-fn read(reader: impl Read, name: &str) -> Result<Bytes, Failure> {
+fn read(reader: impl Read, name: &str, limit: u64) -> Result<Bytes, Failure> {
     let cannot = |why: &str| Failure::usage(format!("cannot read {name}: {why}"));
-    let bytes = read_at_most(reader, MAX_CONTENTS_BYTES).map_err(|error| cannot(&error.to_string()))?;
+    let bytes = read_at_most(reader, limit).map_err(|error| cannot(&error.to_string()))?;
     let bytes = bytes.ok_or_else(|| {
         cannot(&format!(
-            "it is longer than {MAX_CONTENTS_BYTES} bytes, the limit for a file; split it, or store only its name"
+            "it is longer than {limit} bytes, the limit for a file or a value; split it, or store only its name"
         ))
     })?;
     Ok(bytes.into())
@@ -136,8 +140,8 @@ pub async fn mkdir(shared: &Shared, args: MkdirArgs) -> Result<(), Failure> {
 }
 
 /// Lists a directory.
-pub async fn ls(shared: &Shared, args: LsArgs) -> Result<(), Failure> {
-    let entries = one_call(shared, async |client| client.list(&args.path).await).await?;
+pub async fn ls(shared: &Shared, path: &str, args: &LsArgs) -> Result<(), Failure> {
+    let entries = one_call(shared, async |client| client.list(path).await).await?;
     let listed: Vec<Value> = entries
         .iter()
         .map(|entry| {
@@ -146,7 +150,7 @@ pub async fn ls(shared: &Shared, args: LsArgs) -> Result<(), Failure> {
             listed
         })
         .collect();
-    let answer = json!({ "path": args.path, "entries": listed });
+    let answer = json!({ "path": path, "entries": listed });
     let text = if args.long {
         let mut table = table::new(["name", "kind", "bytes", "generation", "revision"]);
         for entry in &entries {

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::connect::long_client;
 use super::job::{self, Job, Signals};
+use super::stores::note_consul_directory;
 use crate::cli::{Shared, WatchArgs};
 use crate::output::{Failure, Printer, put_counter, until_reader_is_gone};
 
@@ -20,6 +21,7 @@ const OF_THE_LOCK: [EventKind; 4] =
 
 /// Watches until `--count` is reached, or without end.
 pub async fn run(shared: &Shared, args: WatchArgs) -> Result<(), Failure> {
+    note_consul_directory(shared, &args.path);
     if !args.command_line.is_empty() {
         job::check(&args.command_line)?;
     }

@@ -95,6 +95,7 @@ walks!(
     mirrors,
     operating,
     permissions,
+    sharing,
     proxy,
     routes,
     sessions,

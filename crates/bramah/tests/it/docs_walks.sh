@@ -190,6 +190,16 @@ walk_backups() {
     keyspace range | grep '"count":"1"'
 }
 
+walk_sharing() {
+    SETTINGS=$(printf '[consul]\nlisten = "10.0.0.1:8500"\n[backup]\nto = "%s"\n' "$PWD/mnt/backups") start_alone
+    wait_until bramah backup verify mnt/backups
+    for number in 1 2 3 4 5; do run "sh-$number"; done
+    bramah rm -r --consul app/
+    wait_until eval "$(block sh-6) | grep -om1 'entry:[0-9]*' >moment"
+    eval "$(block sh-7 | sed "s/entry:[0-9]*/$(cat moment)/")"
+    bramah get --consul app/mode | grep fast
+}
+
 walk_logging() {
     needs jq openssl
     MEMBERS=${MEMBERS%%,*}

@@ -288,7 +288,8 @@ fn a_stored_certificate_is_encrypted_and_outlasts_a_cell_that_loses_it_or_is_dow
     assert!(!serves(&proxy) && put(&own, &key).status.success());
     until(true, || serves(&proxy));
     until(true, || figures(&proxy)["handshakes_failed"].as_u64() > Some(0));
-    let without_name = ["--insecure", "-H", "Host: shop.example", &format!("https://{}/", listener(&proxy, 1))];
+    let without_name =
+        ["--insecure", "-H", "Host: shop.example", &format!("https://{}/", listener(&proxy, 1))];
     assert_has(&curl(&without_name).unwrap(), &["web: GET"]);
     assert_fails(&put(&own, &other_key), 2, &["another key file"]);
     let with_other_key = [&["proxy", "--acme-key-file", &other_key], &flags[0][..]].concat();
@@ -308,7 +309,8 @@ fn a_stored_certificate_is_encrypted_and_outlasts_a_cell_that_loses_it_or_is_dow
     let lock_generation = || {
         let listed = cell.json(&["ls", "/certificates/edge"]);
         let mut entries = listed["entries"].as_array().unwrap().iter();
-        entries.find(|it| it["name"].as_str().unwrap().starts_with(".lock-")).unwrap()["lock_generation"].as_u64()
+        entries.find(|it| it["name"].as_str().unwrap().starts_with(".lock-")).unwrap()["lock_generation"]
+            .as_u64()
     };
     let before = lock_generation();
     let mut record = crate::support::json(&cell.run(&["get", "/certificates/edge/new.example"]));

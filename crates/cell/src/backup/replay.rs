@@ -1,7 +1,9 @@
 //! Carries the state of a backup forward through the archive, up to a chosen moment.
 
 use std::fmt;
+use std::sync::Arc;
 
+use bramah_machine::internal::{consul, respond_with_news};
 use bramah_machine::keyspace::{Effects, KeyEvent};
 use bramah_machine::{Batch, BatchError, Event, LogEntry, State};
 
@@ -113,6 +115,10 @@ pub struct Changes {
     pub nodes: Vec<Event>,
     /// The changes in the keyspace.
     pub keys: Vec<KeyEvent>,
+    /// Consul's keys that have changed, each with whether it is now deleted.
+    pub consul_keys: Vec<(Arc<str>, bool)>,
+    /// The index of the entry.
+    pub index: u64,
 }
 
 /// Replays archived log entries on the state of a backup.
@@ -236,14 +242,31 @@ impl Replay {
         let by_revision = matches!(self.until, Until::Revision(_) | Until::KeyspaceRevision(_));
         let before = by_revision.then(|| state.clone());
         let (mut nodes, mut effects) = (Vec::new(), Effects::default());
-        state.apply_entry(LogEntry::decode(&entry.batch)?, entry.term, &mut nodes, &mut effects);
+        let mut news = consul::News::default();
+        respond_with_news(
+            state,
+            LogEntry::decode(&entry.batch)?,
+            entry.term,
+            &mut nodes,
+            &mut effects,
+            &mut news,
+        );
         match before.filter(|_| self.until.is_passed_by(state)) {
             Some(before) => {
                 *state = last_within(&before, &LogEntry::decode(&entry.batch)?, entry.term, self.until);
                 self.has_stopped = true;
             }
             None => {
-                let changes = Changes { time_ms: header.time_ms, nodes, keys: effects.events };
+                let is_deleted =
+                    |key: &str| consul::table(state).is_some_and(|table| table.keys.get(key).is_none());
+                let consul_keys = news.keys.iter().map(|key| (Arc::clone(key), is_deleted(key))).collect();
+                let changes = Changes {
+                    time_ms: header.time_ms,
+                    nodes,
+                    keys: effects.events,
+                    consul_keys,
+                    index: header.index,
+                };
                 match &mut self.doubt {
                     Some(doubt) => doubt.unreported.push(changes),
                     None => seen(changes),

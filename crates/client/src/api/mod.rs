@@ -32,6 +32,7 @@ pub(crate) mod members;
 mod operator_call;
 pub(crate) mod other_sessions;
 pub(crate) mod access;
+pub(crate) mod http_api;
 
 pub(crate) mod sequencer;
 

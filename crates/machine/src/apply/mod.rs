@@ -31,7 +31,7 @@ use crate::sessions::session::{Identity, KEPT_SHARE_BYTES};
 use crate::state::counts::has_moved;
 use crate::state::{State, WORK_PER_ENTRY};
 use crate::tree::event::Event;
-use crate::version::{EMBARGO_VERSION, HISTORY_VERSION, LAPSE_VERSION};
+use crate::version::{EMBARGO_VERSION, HISTORY_VERSION, LAPSE_VERSION, SHARING_VERSION};
 use crate::{consul, mirror, planted};
 
 /// The answer to a transaction with this many operations is no larger than a refusal.
@@ -179,6 +179,7 @@ impl State {
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
             | Op::NoteMembers(_)
+            | Op::SetPrefixQuota(_)
             | Op::Consul(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
@@ -197,6 +198,7 @@ impl State {
         });
         self.consul_may_take_long(of_consul, entry.batch.time_ms)
             || entry.tagged.iter().any(|(_, op)| matches!(op, Op::Move(step) if step.may_take_long()))
+            || entry.tagged.iter().any(|(_, op)| matches!(op, Op::SetPrefixQuota(_)))
             || self.may_take_long(&entry.batch)
     }
 
@@ -263,8 +265,7 @@ impl State {
                 self.as_stored(Ok(reply))
             }
             (None, Op::Consul(call)) if self.version >= consul::SINCE_VERSION => {
-                self.perform_for_consul(*call, conditions, &Caller::sessionless(principal), changes);
-                Ok(Reply::DONE)
+                Ok(self.perform_for_consul(*call, conditions, &Caller::sessionless(principal), changes))
             }
             (None, op) => self.perform(op, conditions, &Caller::sessionless(principal), changes),
             (Some(key), op) => {
@@ -280,11 +281,13 @@ impl State {
         conditions: Option<&Conditions>,
         caller: &Caller,
         Changes { events, effects, consul: news }: &mut Changes<'_>,
-    ) {
+    ) -> Reply {
         let is_first = self.open_consul().senders.admit(origin.sender, origin.number, origin.settled);
         if !is_first && !planted::is(planted::Bug::ConsulCallRepeated) {
-            return;
+            return Reply::DONE;
         }
+        let tells_renewal =
+            matches!(operation, consul::Operation::Renew(_)) && self.version >= SHARING_VERSION;
         let result = match conditions.map(|conditions| self.check_token(conditions, &caller.principal)) {
             Some(Err(revoked)) => Err(revoked.into()),
             _ => self.call_consul(operation, &caller.principal, &mut news.keys, |state, command| {
@@ -292,9 +295,16 @@ impl State {
                 Ok(state.perform(Op::Plain(command), None, caller, changes).map(drop)?)
             }),
         };
+        let reply = match result {
+            Ok(_) | Err(consul::Error::NoSession(_)) if tells_renewal => {
+                Reply::ConsulRenewal { is_alive: result.is_ok() }
+            }
+            _ => Reply::DONE,
+        };
         if news.sender == Some(origin.sender) {
             news.replies.push((origin.number, result));
         }
+        reply
     }
 
     /// Executes a command of a session, unless it is a copy of an earlier one (guarantee S-6). A refusal for lack of
@@ -439,6 +449,8 @@ impl State {
             | Op::LiftFence(_) => Ok(()),
             Op::NoteMembers(_) | Op::Consul(_) if self.version >= crate::version::EMBARGO_VERSION => Ok(()),
             Op::NoteMembers(_) | Op::Consul(_) => Err(Refusal::invalid("this command needs cell version 7")),
+            Op::SetPrefixQuota(_) if self.version >= SHARING_VERSION => Ok(()),
+            Op::SetPrefixQuota(_) => Err(Refusal::invalid("this command needs cell version 8")),
         }
     }
 
@@ -473,6 +485,10 @@ impl State {
             }
             Op::NoteMembers(note) => {
                 note.apply(self);
+                Reply::DONE
+            }
+            Op::SetPrefixQuota(set) => {
+                set.apply(self)?;
                 Reply::DONE
             }
             Op::LiftFence(lift) => {

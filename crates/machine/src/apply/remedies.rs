@@ -14,6 +14,7 @@ pub fn are_remedies(count: usize, requests: &[u8]) -> bool {
         Some(Op::Consul(call)) => {
             matches!(&call.operation, consul::Operation::Txn(steps) if steps.iter().all(|step| step.verb.deletes()))
         }
+        Some(Op::SetPrefixQuota(_)) => true,
         Some(_) => false,
     };
     run(count, requests).is_ok_and(|all| all.iter().all(|it| Decoded::new(it, 0).is_ok_and(helps)))

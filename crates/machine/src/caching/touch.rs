@@ -111,6 +111,7 @@ impl<'a> Collector<'a> {
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
             | Op::NoteMembers(_)
+            | Op::SetPrefixQuota(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => {}

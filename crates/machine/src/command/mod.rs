@@ -26,6 +26,7 @@ mod set_contents;
 mod create_directory;
 mod counter;
 mod set_acl;
+pub(crate) mod prefix_quota;
 mod delete;
 mod lock;
 mod open_node;

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::consul::folder_of;
 use crate::limits::MAX_COUNTED;
 use crate::names::path::Path;
 use crate::names::principal::AclNames;
@@ -10,6 +11,7 @@ use crate::results::outcome::{Answer, Outcome, Refusal};
 use crate::state::State;
 use crate::tree::event::{Change, Event};
 use crate::tree::quota::Quota;
+use crate::version::SHARING_VERSION;
 
 /// Sets the ACL names of a node. Open handles keep their rights until the leader has checked them (guarantee
 ///
@@ -50,6 +52,15 @@ impl SetAcl {
 
 impl SetQuota {
     pub(crate) fn apply(self, state: &mut State) -> Outcome {
+        let is_new = self.quota != Quota::default() && !state.tree.quotas.table.contains_key(&self.path);
+        if let Some(folder) = folder_of(&self.path)
+            .filter(|_| is_new && state.consul.is_some() && state.version >= SHARING_VERSION)
+        {
+            let prefix = if folder.is_empty() { "''".to_owned() } else { format!("{folder}/") };
+            return Err(Refusal::invalid(format!(
+                "this directory holds only the ACLs of Consul's keys; limit the keys with `bramah quota set --consul {prefix}`"
+            )));
+        }
         state.tree.directory_node(&self.path)?;
         state.check_work(MAX_COUNTED)?;
         let counted = state.tree.set_quota(self.path, self.quota);

@@ -12,8 +12,10 @@ use crate::results::stat::NodeKind;
 use crate::state::State;
 use crate::tree::Tree;
 use crate::tree::event::{Change, Event};
+use crate::tree::health::only_changes_health;
 use crate::tree::node::{Kind, NewNode, Node};
-use crate::tree::quota::Usage;
+use crate::tree::quota::{Claim, Usage};
+use crate::version::SHARING_VERSION;
 
 /// Maximum size of a file in bytes. Files are small on purpose (Chubby §2.2).
 pub const MAX_CONTENTS_BYTES: usize = 256 * 1024;
@@ -51,7 +53,12 @@ impl SetContents {
         let claim = claim_for(&self.path, coordinates);
         let kind = Kind::File(self.contents.into());
         let (before, after) = (Usage::of(&node.kind), Usage::of(&kind));
-        tree.quotas.check(&self.path, claim, before, after)?;
+        if let Err(refusal) = tree.quotas.check(&self.path, claim, before, after) {
+            if state.version < SHARING_VERSION || !only_changes_health(&self.path, &node.kind, &kind) {
+                return Err(refusal);
+            }
+            tree.quotas.check(&self.path, Some(Claim::Vital), before, after)?;
+        }
         tree.quotas.count(&self.path, before, after);
         tree.acls.wrote(&self.path, &kind);
         let revision = tree.revisions.stamp();

@@ -122,6 +122,8 @@ pub enum Error {
     NoSession(Uuid),
     TooManySessions,
     TooLarge,
+    /// The quota of this prefix has no room.
+    OverQuota(String),
     Denied,
     /// A file of an edit has changed meanwhile.
     Overtaken,

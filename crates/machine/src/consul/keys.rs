@@ -10,10 +10,14 @@ use serde::{Deserialize, Serialize};
 use super::MAX_REMEMBERED;
 use super::sessions::Uuid;
 use crate::planted::{self, Bug};
+use crate::prefix_quotas::{KeyChange, PrefixQuotas};
 
 /// About how much memory a key and a tombstone take besides their texts.
 const ENTRY_BYTES: usize = 256;
 const TOMBSTONE_BYTES: usize = 128;
+/// Tombstones take at most this much, and at most one in so many of the bytes that the cell has free.
+const MAX_TOMBSTONE_BYTES: u64 = 1 << 20;
+const FREE_BYTES_PER_TOMBSTONE_BYTE: u64 = 16;
 
 /// What a key has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +67,8 @@ pub struct Keys {
     /// No key without a row was deleted after this revision. The index of a prefix is never lower.
     pub floor: u64,
     pub(super) bytes: u64,
+    tombstone_bytes: u64,
+    pub(crate) quotas: PrefixQuotas,
 }
 
 impl Keys {
@@ -104,17 +110,40 @@ impl Keys {
         following.take_while(move |(holder, _)| *holder == session).map(|(_, key)| key)
     }
 
+    /// The keys that sessions hold.
+    pub fn held(&self) -> impl ExactSizeIterator<Item = &Arc<str>> {
+        self.held.iter().map(|(_, key)| key)
+    }
+
+    /// The keys with a lock-delay, each with the cell time at which that ends.
+    pub fn delays(&self) -> impl Iterator<Item = (&Arc<str>, &u64)> {
+        self.delays.iter()
+    }
+
+    pub(super) fn change_of<'k>(&self, key: &'k str, new: Option<&Arc<Entry>>) -> KeyChange<'k> {
+        KeyChange::new(key.as_bytes(), self.get(key).map(|old| &old.value), new.map(|new| &new.value))
+    }
+
     pub(crate) fn set(&mut self, key: Arc<str>, row: Row) {
+        if !self.quotas.is_empty() {
+            self.quotas.count(&self.change_of(&key, row.entry()));
+        }
         self.bytes += row.bytes(&key);
         if let Some(before) = self.rows.insert(Arc::clone(&key), row.clone()) {
             self.bytes -= before.bytes(&key);
             match before {
-                Row::Tombstone(revision) => _ = self.tombstones.remove(&(revision, Arc::clone(&key))),
+                Row::Tombstone(revision) => {
+                    self.tombstone_bytes -= before.bytes(&key);
+                    self.tombstones.remove(&(revision, Arc::clone(&key)));
+                }
                 Row::Live(entry) => _ = entry.session.map(|id| self.held.remove(&(id, Arc::clone(&key)))),
             }
         }
         match row {
-            Row::Tombstone(revision) => _ = self.tombstones.insert((revision, key)),
+            Row::Tombstone(revision) => {
+                self.tombstone_bytes += row.bytes(&key);
+                self.tombstones.insert((revision, key));
+            }
             Row::Live(entry) => self.held.extend(entry.session.map(|id| (id, key))),
         }
     }
@@ -122,11 +151,29 @@ impl Keys {
     /// Leaves a tombstone, which may take the place of the oldest one.
     pub(super) fn delete(&mut self, key: Arc<str>, revision: u64) {
         self.set(key, Row::Tombstone(if planted::is(Bug::ConsulIndexFalls) { self.floor } else { revision }));
-        if self.tombstones.len() > MAX_REMEMBERED
-            && let Some((revision, oldest)) = self.tombstones.remove_min()
-        {
-            self.bytes -= self.rows.remove(&oldest).map_or(0, |row| row.bytes(&oldest));
-            self.floor = self.floor.max(revision);
+        if self.tombstones.len() > MAX_REMEMBERED {
+            self.forget_oldest_tombstone();
+        }
+    }
+
+    fn forget_oldest_tombstone(&mut self) {
+        let Some((revision, oldest)) = self.tombstones.remove_min() else { return };
+        let bytes = self.rows.remove(&oldest).map_or(0, |row| row.bytes(&oldest));
+        self.bytes -= bytes;
+        self.tombstone_bytes -= bytes;
+        self.floor = self.floor.max(revision);
+    }
+
+    /// Keeps the tombstones within their share. It forgets many at once, because each rise of the floor costs queries a round.
+    pub(crate) fn reap_tombstones(&mut self, free_bytes: impl FnOnce() -> u64) {
+        if self.tombstones.is_empty() {
+            return;
+        }
+        let share = MAX_TOMBSTONE_BYTES.min(free_bytes() / FREE_BYTES_PER_TOMBSTONE_BYTE);
+        if self.tombstone_bytes > share {
+            while self.tombstone_bytes > share / 2 {
+                self.forget_oldest_tombstone();
+            }
         }
     }
 

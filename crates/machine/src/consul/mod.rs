@@ -35,7 +35,7 @@ pub const MAX_KEY_BYTES: usize = 8 << 10;
 const MAX_REMEMBERED: usize = if cfg!(test) { 4 } else { 100_000 };
 
 /// The keys that have the ACLs of a directory: `app` for `/consul/app`, and the empty name for `/consul` itself.
-pub(crate) fn folder_of(directory: &Path) -> Option<&str> {
+pub fn folder_of(directory: &Path) -> Option<&str> {
     match directory.as_str().strip_prefix(ROOT)? {
         "" => Some(""),
         below => below.strip_prefix('/'),

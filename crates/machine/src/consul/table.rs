@@ -39,7 +39,8 @@ impl Table {
         self.keys.bytes + self.sessions.bytes + self.attached_bytes
     }
 
-    /// Only the files that were registered through Consul's API of this cell have one.
+    /// Only the files that were registered through Consul's API of this cell have one. A directory that the API has created for
+    /// a service has an empty one.
     pub fn attachment(&self, file: &Path) -> Option<&Bytes> {
         self.attachments.get(file)
     }
@@ -97,6 +98,7 @@ impl Table {
             attached_bytes: self.attached_bytes,
             ..Table::at(count, count)
         };
+        table.keys.quotas = self.keys.quotas.emptied();
         for (key, row) in self.keys.rows {
             let Row::Live(entry) = row else { continue };
             // The lost history may have acquired it any number of times.

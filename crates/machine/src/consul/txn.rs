@@ -141,11 +141,19 @@ impl Txn<'_> {
         let row = Row::Live(Arc::clone(&entry));
         let growth = row.bytes(&key).saturating_sub(found.map_or(0, |old| Row::Live(old).bytes(&key)));
         if growth > 0 {
-            let claim = if matches!(verb, Verb::Lock(_) | Verb::Unlock(_)) {
-                Claim::Coordination
-            } else {
-                Claim::Data
+            let claim = match verb {
+                Verb::Unlock(_) => Claim::Vital,
+                Verb::Lock(_) => Claim::Coordination,
+                _ => Claim::Data,
             };
+            let keys = &self.table.keys;
+            if !keys.quotas.is_empty()
+                && claim != Claim::Vital
+                && let Some(prefix) =
+                    keys.quotas.exceeded_by(std::iter::once(keys.change_of(&key, Some(&entry))))
+            {
+                return Err(Error::OverQuota(String::from_utf8_lossy(prefix).into_owned()));
+            }
             self.limits.check_room(self.table.bytes() + growth, claim)?;
         }
         self.changed.push(Arc::clone(&key));

@@ -419,6 +419,7 @@ pub fn decode_touching(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
                 | Op::BeginTimeline(_)
                 | Op::SetSpare(_)
                 | Op::NoteMembers(_)
+                | Op::SetPrefixQuota(_)
                 | Op::NoteProgress(_)
                 | Op::Move(_)
                 | Op::LiftFence(_),

@@ -9,7 +9,6 @@ use super::leases::{LEASE_BYTES, MAX_TTL};
 use super::link::{InCharge, Phase};
 use super::mirrored::prefixes;
 use super::records::{Record, Totals};
-use super::store::Store;
 use super::txn::{Applied, Context, Put, Reply, Step, Txn};
 use super::version::{KeyEvent, Version, bytes_of};
 use super::{Alarm, Import, Keyspace};
@@ -342,7 +341,11 @@ impl Keyspace {
     ) -> Result<Applied, Error> {
         let (mut reply, now_ms) = (Reply::Done, around.now_ms);
         match operation {
-            Operation::Step(step) => return self.check(&step, context).map(|()| self.step(step, context)),
+            Operation::Step(step) => {
+                self.check(&step, context)?;
+                self.check_quotas(std::iter::once(&step))?;
+                return Ok(self.step(step, context));
+            }
             Operation::Txn(txn) => return self.txn(txn, context),
             Operation::Compact(revision) => {
                 self.store.compact(revision)?;
@@ -449,7 +452,11 @@ impl Keyspace {
     }
 
     pub(crate) fn clear(&mut self) {
-        *self = Keyspace { senders: std::mem::take(&mut self.senders), ..Keyspace::default() };
+        *self = Keyspace {
+            store: self.store.emptied(),
+            senders: std::mem::take(&mut self.senders),
+            ..Keyspace::default()
+        };
     }
 
     /// Makes this the keyspace of a new cell, which continues at `revision`. Clients that remember an earlier one
@@ -470,7 +477,8 @@ impl Keyspace {
             self.leases.grant(renamed(id), lease.ttl, now_ms)?;
         }
         let Some(revision) = revision else { return Ok(()) };
-        let mut old = std::mem::take(&mut self.store);
+        let emptied = self.store.emptied();
+        let mut old = std::mem::replace(&mut self.store, emptied);
         old.compacted = revision;
         for version in old.versions() {
             self.store.restore(Version { lease: renamed(version.lease), ..(**version).clone() }.into())?;
@@ -481,7 +489,7 @@ impl Keyspace {
     /// Lets an import begin in a restored cell whose keyspace is still at the revision with which it began.
     fn rewind_if_unused(&mut self, first_revision: i64) {
         if first_revision > 1 && self.store.revision == first_revision && self.bytes() == 0 {
-            self.store = Store::default();
+            self.store = self.store.emptied();
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::cells::embargoes::{Embargoes, Locked, longest};
 use crate::results::notice::Embargo;
 
 /// `NAME/`, if the key is that of a contender.
-pub(crate) fn lock_of(key: &[u8], lease: i64) -> Option<&[u8]> {
+pub fn lock_of(key: &[u8], lease: i64) -> Option<&[u8]> {
     key.strip_suffix(format!("{lease:x}").as_bytes()).filter(|name| lease > 0 && name.ends_with(b"/"))
 }
 

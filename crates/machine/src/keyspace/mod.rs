@@ -22,7 +22,8 @@ pub(crate) mod changes;
 pub(crate) mod move_cause;
 pub(crate) mod link;
 mod call;
-mod contested;
+pub(crate) mod quotas;
+pub(crate) mod contested;
 mod effort;
 #[cfg(test)]
 mod tests;

@@ -15,6 +15,7 @@ use super::index::{Counted, GROUP, Index};
 use super::key_range::KeyRange;
 use super::version::{KeyEvent, Version};
 use crate::planted::{self, Bug};
+use crate::prefix_quotas::{KeyChange, PrefixQuotas};
 
 /// A chain has a shortcut over about this many versions, for keys that are written very often.
 const SHORTCUT: u32 = 256;
@@ -39,6 +40,7 @@ pub struct Store {
     changes: u64,
     live_bytes: u64,
     bytes: u64,
+    pub(crate) quotas: PrefixQuotas,
 }
 
 #[derive(Clone, Debug)]
@@ -76,6 +78,7 @@ impl Default for Store {
             changes: 0,
             live_bytes: 0,
             bytes: 0,
+            quotas: PrefixQuotas::default(),
         }
     }
 }
@@ -255,6 +258,11 @@ impl Store {
         );
     }
 
+    /// A new store with the same quotas.
+    pub(super) fn emptied(&self) -> Store {
+        Store { quotas: self.quotas.emptied(), ..Store::default() }
+    }
+
     /// Begins a command. All its changes share the next revision.
     pub(super) fn begin(&mut self) {
         self.changes = 0;
@@ -332,6 +340,10 @@ impl Store {
         }
         if let Some(previous) = previous {
             self.live_bytes -= previous.bytes();
+        }
+        if !self.quotas.is_empty() {
+            let value = (!version.is_deletion()).then_some(&version.value);
+            self.quotas.count(&KeyChange::new(&version.key, previous.map(|it| &it.value), value));
         }
         let old_lease = previous.map_or(0, |previous| previous.lease);
         if old_lease != version.lease {

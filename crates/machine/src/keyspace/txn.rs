@@ -318,6 +318,12 @@ impl Keyspace {
     pub(super) fn txn(&mut self, mut txn: Txn, context: &mut Context<'_>) -> Result<Applied, Error> {
         let mut held = vec![None; txn.0.len()];
         self.choose(&txn, 0, 0, &mut held, context)?;
+        let taken = txn
+            .0
+            .iter()
+            .zip(&held)
+            .filter_map(|(it, held)| Some(if (*held)? { &it.then } else { &it.otherwise }));
+        self.check_quotas(taken.flatten())?;
         Ok(self.run(&mut txn, 0, &held, context))
     }
 

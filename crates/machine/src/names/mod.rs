@@ -8,3 +8,4 @@ pub(crate) mod id;
 pub(crate) mod sequencer;
 pub(crate) mod principal;
 pub(crate) mod history;
+pub(crate) mod store;

@@ -8,26 +8,10 @@ use crate::keyspace::KeyRange;
 use crate::names::path::Path;
 use crate::names::principal::{Principal, Right};
 use crate::names::scope::Scope;
+use crate::names::store::Store;
 use crate::results::stat::NodeKind;
 use crate::state::State;
 use crate::tree::node::Node;
-
-/// One of the places in which a cell keeps data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "internal; a tool must handle each store")]
-pub enum Store {
-    /// The nodes, with the registry of services.
-    Tree,
-    /// etcd's keys.
-    Etcd,
-    /// Consul's keys.
-    Consul,
-}
-
-impl Store {
-    /// All stores.
-    pub const ALL: [Store; 3] = [Store::Tree, Store::Etcd, Store::Consul];
-}
 
 /// A principal's rights in a part of a store. They apply to all of that part, except where a later one names less of it.
 /// Those in etcd's keys add up instead.

@@ -29,6 +29,7 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::BeginTimeline(_)
         | Op::SetSpare(_)
         | Op::NoteMembers(_)
+        | Op::SetPrefixQuota(_)
         | Op::NoteProgress(_)
         | Op::Move(_)
         | Op::LiftFence(_)
@@ -47,6 +48,7 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::BeginTimeline(_)
         | Op::SetSpare(_)
         | Op::NoteMembers(_)
+        | Op::SetPrefixQuota(_)
         | Op::NoteProgress(_)
         | Op::Move(_)
         | Op::LiftFence(_) => Ok(()),
@@ -143,6 +145,7 @@ impl Permissions<'_> {
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
             | Op::NoteMembers(_)
+            | Op::SetPrefixQuota(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => Ok(()),
@@ -165,6 +168,7 @@ impl Permissions<'_> {
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
             | Op::NoteMembers(_)
+            | Op::SetPrefixQuota(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => self.permit_op(op),

@@ -1,11 +1,12 @@
 //! Finds permissions that are probably not what the operator has meant (guarantee A-11).
 
 use super::acl_names::acl_file;
-use super::audit::{Store, entitlements};
+use super::audit::entitlements;
 use crate::consul::{AGENTS, NODES, ROOT};
 use crate::keyspace::ACL;
 use crate::names::path::Path;
 use crate::names::principal::{Principal, Right};
+use crate::names::store::Store;
 use crate::state::State;
 use crate::tree::node::Node;
 

@@ -23,7 +23,7 @@ mod tests;
 pub(crate) use commands::check_sender;
 #[allow(deprecated, reason = "programs may still use it")]
 pub use old_names::Verdicts;
-pub use reading::Readable;
+pub use reading::{Readable, descendants};
 
 use crate::names::path::Path;
 use crate::names::principal::{AclNames, Principal, Right};

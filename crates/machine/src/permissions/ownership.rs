@@ -116,6 +116,7 @@ impl State {
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
             | Op::NoteMembers(_)
+            | Op::SetPrefixQuota(_)
             | Op::Consul(_)
             | Op::NoteProgress(_)
             | Op::Move(_)

@@ -14,7 +14,7 @@ use crate::sessions::handle::Handle;
 use crate::sessions::lock::Lock;
 use crate::state::State;
 use crate::tree::event::{Change, Event};
-use crate::tree::node::Node;
+use crate::tree::node::{Kind, Node};
 use crate::tree::quota::{Quota, Usage};
 
 /// In a cell with ACLs, a directory with more children is not cached, because the leader checks each of them.
@@ -246,6 +246,27 @@ impl Readable<'_> {
         let seen = nodes.filter(|node| self.permissions.may(&node.acl, Right::Read));
         Ok((quota, seen.fold(Usage::default(), |usage, node| usage.plus(Usage::of(&node.kind)))))
     }
+}
+
+/// The nodes below a directory that its reader may also read, each directory right before its contents.
+pub fn descendants<'a>(directory: Readable<'a>) -> impl Iterator<Item = (&'a Path, &'a Node)> {
+    let Readable { permissions, path, .. } = directory;
+    let tree = &permissions.state.tree;
+    let mut open = vec![tree.children(path)];
+    std::iter::from_fn(move || {
+        loop {
+            let Some((path, node)) =
+                open.last_mut()?.find(|(_, node)| permissions.may(&node.acl, Right::Read))
+            else {
+                open.pop();
+                continue;
+            };
+            if matches!(node.kind, Kind::Directory { children: 1.. }) {
+                open.push(tree.children(path.clone()));
+            }
+            return Some((path, &**node));
+        }
+    })
 }
 
 /// What everybody may see. Fronts use this for callers that they cannot tell apart.

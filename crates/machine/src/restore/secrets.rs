@@ -124,6 +124,7 @@ fn without_secret(encoded: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
         | Op::BeginTimeline(_)
         | Op::SetSpare(_)
         | Op::NoteMembers(_)
+        | Op::SetPrefixQuota(_)
         | Op::Consul(_)
         | Op::NoteProgress(_)
         | Op::LiftFence(_) => return Ok(None),

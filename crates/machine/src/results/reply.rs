@@ -26,6 +26,11 @@ pub enum Reply {
         /// Why, and until when.
         notice: Box<Notice>,
     },
+    /// The result of renewing one of Consul's sessions, for a replica that cannot apply the entry.
+    ConsulRenewal {
+        /// Whether the session still existed, and was renewed.
+        is_alive: bool,
+    },
 }
 
 impl Reply {

@@ -8,6 +8,7 @@ pub(crate) mod acl_text;
 pub(crate) mod acl_files;
 pub(crate) mod quota;
 mod queue_reserve;
+pub(crate) mod health;
 pub(crate) mod event;
 
 use std::ops::Bound;
@@ -268,15 +269,19 @@ impl Tree {
         set.map(|()| looked_at)
     }
 
+    /// The nodes in a directory, in the order of their names.
+    pub(crate) fn children(&self, directory: Path) -> impl Iterator<Item = (&Path, &Arc<Node>)> {
+        let following = self.nodes.range((Bound::Excluded(directory.child_bound("")), Bound::Unbounded));
+        following.take_while(move |(child, _)| child.is_child_of(&directory))
+    }
+
     /// At most `most` nodes below a directory, each directory before its contents.
     pub(crate) fn below(&self, directory: &Path, most: usize) -> Vec<Path> {
         let mut found = Vec::new();
         let mut looked = 0;
         let mut next = Some(directory.clone());
         while let Some(directory) = next {
-            let start = directory.child_bound("");
-            let children = self.nodes.range((Bound::Excluded(start), Bound::Unbounded));
-            let children = children.map(|(child, _)| child).take_while(|child| child.is_child_of(&directory));
+            let children = self.children(directory).map(|(child, _)| child);
             found.extend(children.take(most - found.len()).cloned());
             next = found.get(looked).filter(|_| found.len() < most).cloned();
             looked += 1;

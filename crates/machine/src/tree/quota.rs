@@ -33,6 +33,8 @@ pub(crate) enum Claim {
     ItemInProgress,
     /// A node that is ephemeral, locked, created for a handle, or in the registry.
     Coordination,
+    /// A change of health, or the release of one of Consul's locks. Others depend on these, so they are exempt from quotas.
+    Vital,
     /// A file in `/acl`. It is also exempt from the quota of the root.
     Access,
     /// The list of revoked tokens, which is only one file.
@@ -54,6 +56,7 @@ impl Claim {
             Claim::Data => capacity,
             Claim::FirstAttempt => capacity.saturating_add(capacity / 300),
             Claim::ItemInProgress | Claim::Coordination => capacity.saturating_add(capacity / 100),
+            Claim::Vital => capacity.saturating_add(capacity / 64),
             Claim::Access => capacity.saturating_add(capacity / 50),
             Claim::Revocation => u64::MAX,
         }
@@ -91,6 +94,10 @@ impl Usage {
         Usage { nodes: 1, bytes }
     }
 
+    pub(crate) fn of_key(key: &[u8], value: &[u8]) -> Usage {
+        Usage { nodes: 1, bytes: (key.len() + value.len()) as u64 }
+    }
+
     pub(crate) fn memory_bytes(self) -> u64 {
         self.bytes + self.nodes * NODE_BYTES
     }
@@ -99,7 +106,7 @@ impl Usage {
         Usage { nodes: self.nodes + other.nodes, bytes: self.bytes + other.bytes }
     }
 
-    fn minus(self, other: Usage) -> Usage {
+    pub(crate) fn minus(self, other: Usage) -> Usage {
         Usage { nodes: self.nodes.saturating_sub(other.nodes), bytes: self.bytes.saturating_sub(other.bytes) }
     }
 }
@@ -153,6 +160,14 @@ impl Quotas {
             (self.memory_bytes() - self.keyspace_bytes).saturating_add(new_keys.saturating_mul(KEY_BYTES));
         self.capacity
             .map(|bytes| (bytes - bytes / 100).saturating_sub(others).saturating_sub(self.bookkeeping))
+    }
+
+    /// How many more bytes the quota of the root and the capacity allow.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        let of_root = self.table.get(&Path::root()).and_then(|(quota, _)| quota.bytes);
+        let by_quota = of_root.map(|bytes| bytes.saturating_sub(self.of_root().bytes));
+        let by_capacity = self.capacity.map(|bytes| bytes.saturating_sub(self.memory_bytes()));
+        by_quota.into_iter().chain(by_capacity).min().unwrap_or(u64::MAX)
     }
 
     /// Refuses another quota if there are too many.
@@ -210,7 +225,9 @@ impl Quotas {
             let resource = claim.map(|_| Path::internal(if self.is_limited_by_disk { DISK } else { MEMORY }));
             return refuse(&resource.unwrap_or_else(Path::root), QuotaKind::Bytes, would_be, allowed);
         }
-        if self.table.is_empty() || matches!(claim, Some(Claim::FirstAttempt | Claim::ItemInProgress)) {
+        if self.table.is_empty()
+            || matches!(claim, Some(Claim::FirstAttempt | Claim::ItemInProgress | Claim::Vital))
+        {
             return Ok(());
         }
         for directory in ancestors(path).filter(|it| !it.is_root() || claim < Some(Claim::Access)) {

@@ -656,7 +656,8 @@ async fn after_very_many_cancellations_a_connection_finishes_its_requests_and_go
     let mut received = Vec::new();
     let graceful = frame(7, 0, 0, &[0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0]);
     for round in 1..100 {
-        let cancelled = |stream| [frame(1, 5, stream, GET), frame(3, 0, stream, &8_u32.to_be_bytes())].concat();
+        let cancelled =
+            |stream| [frame(1, 5, stream, GET), frame(3, 0, stream, &8_u32.to_be_bytes())].concat();
         let mut bytes = Vec::from_iter(streams.by_ref().take(100).flat_map(cancelled));
         bytes.extend(frame(1, 5, streams.next().unwrap(), GET));
         tcp.write_all(&bytes).await.expect("sent");

@@ -83,7 +83,10 @@ async fn change(call: &Call, verb: Verb) -> Result<Answer> {
         .await?
     {
         Ok(_) => Ok(Answer::json(true)),
-        Err(Error::Steps(failed)) if matches!(failed[..], [(_, Error::Mismatch(_) | Error::Delayed)]) => {
+        Err(Error::Steps(failed)) if matches!(failed[..], [(_, Error::Delayed)]) => {
+            Ok(Answer { cause: call.consul.embargo(), ..Answer::json(false) })
+        }
+        Err(Error::Steps(failed)) if matches!(failed[..], [(_, Error::Mismatch(_))]) => {
             Ok(Answer::json(false))
         }
         Err(error) => Err(failures::of_table(error)),

@@ -114,7 +114,7 @@ fn answer(call: &Call, steps: &[Step], applied: Applied) -> Result<Answer> {
                 failed.retain(|(_, error)| *error == Error::Delayed);
             }
             return Ok(conflict(
-                failed.into_iter().map(|(at, error)| (at, explain(&steps[at], error))).collect(),
+                failed.into_iter().map(|(at, error)| (at, explain(call, &steps[at], error))).collect(),
             ));
         }
         Err(error) => return Err(failures::of_table(error)),
@@ -139,10 +139,13 @@ fn conflict(failed: Vec<(usize, String)>) -> Answer {
 }
 
 /// Programs look for parts of these texts, so they are Consul's.
-fn explain(Step { verb, key, .. }: &Step, error: Error) -> String {
+fn explain(call: &Call, Step { verb, key, .. }: &Step, error: Error) -> String {
     let found = match error {
         Error::Mismatch(found) => found,
-        Error::Delayed => return format!("failed to lock key {key:?} due to lock delay"),
+        Error::Delayed => {
+            let cause = call.consul.embargo().map(|cause| format!(": {cause}")).unwrap_or_default();
+            return format!("failed to lock key {key:?} due to lock delay{cause}");
+        }
         error => return failures::of_table(error).text,
     };
     let text = |id: Option<Uuid>| id.map(|id| id.to_string()).unwrap_or_default();

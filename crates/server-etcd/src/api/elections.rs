@@ -19,6 +19,7 @@ use futures_util::stream;
 use crate::messages::exchange::Answer;
 use crate::service::{Handler, Needs};
 use crate::watch::{Content, WatchOptions, Watcher};
+use crate::writes::writer;
 
 /// The time to live of the lease that a candidate without one gets.
 const DEFAULT_TTL: i64 = 60;
@@ -45,7 +46,7 @@ impl Drop for Waiting {
                 .filter(|_| handler.etcd.in_charge() == InCharge::Etcd)
             {
                 Some(runtime) => drop(runtime.spawn(async move { handler.write(deletion).await })),
-                None => drop(handler.etcd.writer.send(&handler.caller, deletion)),
+                None => drop(writer::send(&handler.etcd.writer, &handler.caller, deletion)),
             }
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bramah_etcd::framing::decode;
 use bramah_etcd::{Code, Method, Status, pb};
 use bramah_machine::keyspace::{AuthChange, KeyRange};
+use bramah_server_front::admission::callers::Source;
 use bramah_server_front::connection::Connection;
 use bramah_server_front::metrics::{CountedCall, RequestKind, RequestOutcome};
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use http::HeaderMap;
 
+use crate::caller::Caller;
 use crate::messages::exchange::{Answer, Requests};
 use crate::messages::{failures, translate};
 use crate::service::{Etcd, Handler};
@@ -29,6 +31,7 @@ impl Etcd {
         let answer = async {
             let handler =
                 Handler { etcd: Arc::clone(self), caller: self.identify(headers, connection).await? };
+            self.front.admission.callers.count(source(&handler.caller, method, connection), 1);
             handler.admit(method).await?;
             let request = match method {
                 Method::Watch => return Ok(handler.watch(requests.peeked().await?)),
@@ -145,6 +148,21 @@ fn plain_auth_change(method: Method, request: Bytes) -> Result<AuthChange, Statu
             return Err(Status::new(Code::Unimplemented, format_args!("unknown method {}", method.path())));
         }
     })
+}
+
+fn source<'a>(caller: &'a Caller, method: Method, connection: &Connection) -> Source<'a> {
+    let kind = match method {
+        Method::Watch | Method::Observe => "watch",
+        Method::LeaseKeepAlive => RequestKind::KeepAlive.name(),
+        _ => kind_of(method).unwrap_or(RequestKind::Lock).name(),
+    };
+    Source {
+        principal: &caller.identity.principal,
+        user: caller.user(),
+        address: connection.remote.ip(),
+        protocol: "etcd",
+        kind,
+    }
 }
 
 /// How the metrics count a call. Calls that wait for other clients are left out, because they say nothing of speed.

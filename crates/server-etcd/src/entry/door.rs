@@ -53,7 +53,7 @@ impl Etcd {
         })
     }
 
-    async fn verify(&self, text: &str) -> Result<Token, Status> {
+    pub(crate) async fn verify(&self, text: &str) -> Result<Token, Status> {
         let now = self.front.sources.clock.now_ms() / 1_000;
         let key = || self.front.cell.read(|state| state.keyspace().auth().token_key().copied());
         let check = || self.tokens.verify(&key()?, text, now);

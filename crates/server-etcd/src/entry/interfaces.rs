@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bramah_etcd::{Method, Status};
+use bramah_machine::keyspace::Token;
 use bramah_server_front::connection::Connection;
 use bramah_server_front::etcd::{EtcdService, Messages, flow};
 use bramah_server_front::metrics::EtcdCalls;
@@ -49,6 +50,10 @@ impl EtcdService for EtcdFront {
 
     fn health<'a>(&'a self, serializable: bool, excluded: &'a [&str]) -> BoxFuture<'a, Option<String>> {
         Box::pin(self.0.illness(serializable, excluded))
+    }
+
+    fn verify<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<Token, Status>> {
+        Box::pin(self.0.verify(token))
     }
 
     fn max_request_bytes(&self) -> usize {

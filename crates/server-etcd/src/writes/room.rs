@@ -1,6 +1,6 @@
 //! Whether a write fits into the keyspace, now or after the leader has compacted the history.
 
-use bramah_machine::internal::room_for_history;
+use bramah_machine::internal::{may_exceed_quota, room_for_history};
 use bramah_machine::keyspace::Operation;
 use bramah_machine::{HISTORY_VERSION, State};
 
@@ -20,6 +20,7 @@ pub(crate) fn fit(state: &State, operation: &Operation) -> Fit {
     let can_compact =
         state.version() >= HISTORY_VERSION || store.compacted() < store.revision() || store.needs_sweeping();
     match () {
+        () if may_exceed_quota(keyspace, operation) => Fit::Never,
         () if keyspace.bytes() + needed <= state.keyspace_quota() => Fit::Now,
         () if needed <= room_for_history(state) && can_compact => Fit::AfterCompaction,
         () => Fit::Never,

@@ -1,6 +1,7 @@
 //! What clients may take of a replica: its time, its threads and its memory. All protocols share these limits.
 
 pub mod recent_clients;
+pub mod callers;
 mod rate_limiter;
 mod principal_rates;
 mod congestion;
@@ -25,6 +26,8 @@ use std::time::Duration;
 use bramah_cell::Cell;
 use bramah_machine::State;
 use tokio::time::Instant;
+
+use self::callers::Callers;
 
 /// All clients together may make a replica hold a sixth of its memory limit, within these bounds. The lower one
 /// admits the largest request.
@@ -51,6 +54,7 @@ pub struct Admission {
     pages: Pool,
     pub congestion: Arc<Congestion>,
     pub rates: PrincipalRates,
+    pub callers: Callers,
 }
 
 impl Admission {
@@ -61,6 +65,7 @@ impl Admission {
             long_reads: Pool::new(LONG_READS),
             pages: Pool::new(LONG_READS),
             congestion: Arc::default(),
+            callers: Callers::default(),
             rates: PrincipalRates::new(principal_rates),
         }
     }

@@ -39,6 +39,8 @@ pub struct Change {
     pub keyspace: Option<Box<KeyspaceChange>>,
     /// What was done to which of Consul's keys or sessions.
     pub consul: Vec<(&'static str, Arc<str>)>,
+    /// The store and the prefix of a quota.
+    pub prefix: Option<(&'static str, String)>,
 }
 
 /// What a change of the keyspace concerns. The names of these fields are public (docs/logging.md).
@@ -96,13 +98,14 @@ impl Record {
             + path
             + self.change.parts.iter().map(part).sum::<usize>()
             + self.change.consul.iter().map(|(_, name)| 64 + name.len()).sum::<usize>()
+            + self.change.prefix.as_ref().map_or(0, |(_, prefix)| prefix.len())
             + 8 * self.change.members.len()
             + self.change.keyspace.as_deref().map_or(0, KeyspaceChange::bytes)
     }
 
     /// Adds the line for this record.
     pub(super) fn encode(&self, origin: &Origin, lines: &mut Vec<u8>) {
-        let Change { operation, path, handle, members, parts, keyspace, consul } = &self.change;
+        let Change { operation, path, handle, members, parts, keyspace, consul, prefix } = &self.change;
         let principal = self.sender.principal.name();
         let line = Line {
             time: rfc_3339(self.unix_ms),
@@ -120,6 +123,8 @@ impl Record {
             revision: self.revision,
             etcd: keyspace.as_deref(),
             consul: consul.iter().map(|(operation, name)| Named { operation, name }).collect(),
+            store: prefix.as_ref().map(|(store, _)| *store),
+            prefix: prefix.as_ref().map(|(_, prefix)| prefix.as_str()),
             records: None,
         };
         push_line(lines, &line);
@@ -169,6 +174,10 @@ struct Line<'a> {
     operation: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     path: Option<&'a Path>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    store: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prefix: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     handle: Option<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -1,10 +1,8 @@
 //! What the front end for etcd shares with the one for HTTP, which serves etcd's JSON gateway, health and metrics. Neither
 //! of the two depends on the other.
 
-use std::time::Duration;
-
 use bramah_etcd::{Code, Method, Status};
-use bramah_machine::keyspace::Error;
+use bramah_machine::keyspace::{Error, Token};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -13,12 +11,10 @@ use tokio::time::Instant;
 
 use crate::admission::{NoMemory, PoolError};
 use crate::calls::Front;
+pub use crate::calls::writer::CALL_LIMIT;
 use crate::metrics::EtcdCalls;
 use crate::transport::connection::Connection;
 use crate::transport::protocol::Flow;
-
-/// How long a call may take, as in etcd.
-pub const CALL_LIMIT: Duration = Duration::from_secs(7);
 
 pub const REPLY_TOO_LARGE: Status =
     Status::of(Code::ResourceExhausted, "the request was executed, but its response is too large to send");
@@ -39,6 +35,9 @@ pub trait EtcdService: Send + Sync {
 
     /// Why `/health` fails, in the words of etcd. Alarms with the excluded names do not count.
     fn health<'a>(&'a self, serializable: bool, excluded: &'a [&str]) -> BoxFuture<'a, Option<String>>;
+
+    /// The user that a token of etcd's Auth names. An invalid token names none.
+    fn verify<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<Token, Status>>;
 
     fn max_request_bytes(&self) -> usize;
 

@@ -1,17 +1,19 @@
 //! Executes single calls of clients, in whichever protocol they arrive.
 
-pub mod numbered_calls;
+mod numbered_calls;
 pub mod observer;
 pub(crate) mod batcher;
+pub mod writer;
 pub mod other_sessions;
 pub mod grpc_callers;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bramah_cell::internal::next_tick;
 use bramah_cell::{Cell, Outage};
-use bramah_machine::{Conditions, Request, SessionId};
+use bramah_machine::{Conditions, Principal, Request, SessionId};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use bytes::Bytes;
@@ -19,6 +21,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::admission::Admission;
+use crate::admission::callers::Source;
 use crate::audit::{Change, Sender};
 use crate::backups::Pieces;
 use crate::calls::batcher::{Batcher, Write};
@@ -109,6 +112,19 @@ impl Front {
             next_tick(&self.cell, LOOK_EVERY).await;
         }
         self.has_map.store(true, Ordering::Relaxed);
+    }
+
+    /// Counts calls towards the busiest callers.
+    pub fn count_calls(
+        &self,
+        principal: &Principal,
+        from: SocketAddr,
+        protocol: &'static str,
+        kind: RequestKind,
+        calls: u64,
+    ) {
+        let source = Source { principal, user: None, address: from.ip(), protocol, kind: kind.name() };
+        self.admission.callers.count(source, calls);
     }
 
     /// The conditions of every write by this caller.

@@ -9,10 +9,10 @@ use bramah_machine::keyspace::Origin;
 use crate::admission::Submission;
 
 /// Requests to submit together, with their numbers.
-pub type Unsent = (Requests, Range<u64>);
+pub(super) type Unsent = (Requests, Range<u64>);
 
 /// The calls without a reply, each with what its answer needs.
-pub struct NumberedCalls<W> {
+pub(super) struct NumberedCalls<W> {
     /// From the oldest one without a reply on.
     waiting: VecDeque<Option<W>>,
     /// The number of the call before these. Numbers begin at 1.
@@ -33,12 +33,12 @@ impl<W> NumberedCalls<W> {
     }
 
     /// The origin of the next call.
-    pub fn origin(&self, sender: u64) -> Origin {
+    pub(super) fn origin(&self, sender: u64) -> Origin {
         Origin { sender, number: self.next_number(), settled: self.settled }
     }
 
     /// Adds the next call. Returns the earlier ones if it does not fit into their submission, and whether it begins one.
-    pub fn push(&mut self, encoded: &[u8], waiting: W) -> (Option<Unsent>, bool) {
+    pub(super) fn push(&mut self, encoded: &[u8], waiting: W) -> (Option<Unsent>, bool) {
         let full = (!self.unsent.has_room(encoded)).then(|| self.take_unsent());
         bramah_cell::internal::push_repeatable(&mut self.unsent.requests, encoded)
             .expect("encoding has checked the length");
@@ -47,18 +47,18 @@ impl<W> NumberedCalls<W> {
         (full, self.unsent.calls.len() == 1)
     }
 
-    pub fn take_unsent(&mut self) -> Unsent {
+    pub(super) fn take_unsent(&mut self) -> Unsent {
         let (Submission { requests, calls }, next) = (std::mem::take(&mut self.unsent), self.next_number());
         (requests, next - calls.len() as u64..next)
     }
 
     /// The oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = (u64, &W)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &W)> {
         (self.settled + 1..).zip(&self.waiting).filter_map(|(number, place)| Some((number, place.as_ref()?)))
     }
 
     /// The numbers of the oldest calls, as far as they are overdue.
-    pub fn overdue(&self, is_overdue: impl Fn(&W) -> bool) -> Range<u64> {
+    pub(super) fn overdue(&self, is_overdue: impl Fn(&W) -> bool) -> Range<u64> {
         let last = self.iter().take_while(|(_, call)| is_overdue(call)).last();
         self.settled + 1..last.map_or(self.settled, |(number, _)| number) + 1
     }
@@ -67,11 +67,11 @@ impl<W> NumberedCalls<W> {
         self.waiting.get_mut(number.checked_sub(self.settled + 1)? as usize)
     }
 
-    pub fn get_mut(&mut self, number: u64) -> Option<&mut W> {
+    pub(super) fn get_mut(&mut self, number: u64) -> Option<&mut W> {
         self.place(number)?.as_mut()
     }
 
-    pub fn take(&mut self, number: u64) -> Option<W> {
+    pub(super) fn take(&mut self, number: u64) -> Option<W> {
         let waiting = self.place(number)?.take()?;
         while self.waiting.pop_front_if(|place| place.is_none()).is_some() {
             self.settled += 1;

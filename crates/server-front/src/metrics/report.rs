@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bramah_cell::{Counts, LinkStatus, Status};
+use bramah_machine::internal::access::Store;
+use bramah_machine::internal::quotas;
 use bramah_metrics::{Kind, MetricsText};
 use bramah_wire::v1::{ScheduledBackups, Warning};
 
@@ -26,6 +28,7 @@ pub fn write(sources: &Sources<'_>) -> String {
     write_contents(&mut text, &status, &counts);
     write_keyspace(&mut text, sources);
     write_consul(&mut text, sources);
+    write_quotas(&mut text, sources);
     write_mounts(&mut text, sources);
     let now = Now { of_day_ms: sources.now_ms, of_cell_ms: sources.cell.estimated_time_ms() };
     super::mirrors::write(&mut text, &sources.cell.view(), now);
@@ -37,6 +40,17 @@ pub fn write(sources: &Sources<'_>) -> String {
     text.finish() + &etcd_names::write(sources, &status, &counts)
 }
 
+fn write_quotas(text: &mut MetricsText, sources: &Sources<'_>) {
+    let state = sources.cell.view();
+    let is_near = |used: u64, limit: Option<u64>| limit.is_some_and(|limit| used >= limit - limit / 10);
+    let all = Store::ALL.into_iter().flat_map(|store| quotas(&state, store));
+    let count = all
+        .filter(|(_, quota, used)| is_near(used.nodes, quota.nodes) || is_near(used.bytes, quota.bytes))
+        .count();
+    text.gauge("quotas_nearly_full", "Number of quotas in all stores of which 90 % or more is used")
+        .set(count);
+}
+
 fn write_consul(text: &mut MetricsText, sources: &Sources<'_>) {
     let table = sources
         .cell
@@ -44,6 +58,7 @@ fn write_consul(text: &mut MetricsText, sources: &Sources<'_>) {
         .unwrap_or_default();
     text.gauge("consul_keys", "Number of keys in Consul's API").set(table.keys.count());
     text.gauge("consul_sessions", "Number of sessions in Consul's API").set(table.sessions.count());
+    text.gauge("consul_locks", "Number of Consul's keys that a session holds").set(table.keys.held().len());
     text.gauge("consul_bytes", "Size of Consul's keys, sessions and check definitions").set(table.bytes());
     text.gauge("consul_blocking_queries", "Number of blocking queries that wait at this replica")
         .set(sources.requests.blocking_queries.load(Relaxed));

@@ -43,6 +43,10 @@ impl RequestKind {
         (RequestKind::Unknown, "unknown"),
     ];
 
+    pub fn name(self) -> &'static str {
+        RequestKind::ALL[self as usize].1
+    }
+
     /// The kind of an operation. It is unknown if the client is newer than this program.
     pub fn of(operation: Option<&v1::Operation>) -> RequestKind {
         let Some(operation) = operation.and_then(|operation| operation.operation.as_ref()) else {

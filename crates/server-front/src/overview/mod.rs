@@ -3,6 +3,7 @@
 mod round;
 mod history;
 mod status;
+mod callers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +13,13 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use self::callers::Appendix;
+pub use self::callers::BusiestCallers;
 use self::history::History;
 pub use self::history::Sample;
 use self::round::Round;
 pub use self::status::{CellStatus, Member};
+use crate::admission::callers::PERIOD;
 use crate::calls::Front;
 
 /// How often the members are asked.
@@ -39,7 +43,9 @@ impl Overview {
         let mut requests = self.front.cell.report_requests();
         let answering = async {
             while let Some(answer) = requests.recv().await {
-                let _ = answer.send(self.front.status().await.encode_to_vec().into());
+                let mut report = self.front.status().await.encode_to_vec();
+                report.extend(Appendix::of(&self.front).encode_to_vec());
+                let _ = answer.send(report.into());
             }
         };
         let asking = async {
@@ -52,8 +58,15 @@ impl Overview {
                 self.history.lock().push(round);
             }
         };
+        let forgetting = async {
+            let mut ticks = interval(PERIOD);
+            loop {
+                ticks.tick().await;
+                self.front.admission.callers.begin_period();
+            }
+        };
         tokio::select! {
-            _ = async { tokio::join!(answering, asking) } => {}
+            _ = async { tokio::join!(answering, asking, forgetting) } => {}
             () = self.front.stopped() => {}
         }
     }

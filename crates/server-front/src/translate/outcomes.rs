@@ -40,6 +40,7 @@ fn outcome(response: Response, tried_before: bool) -> v1::Outcome {
         }
         Ok(
             reply @ (machine::Reply::Plain(_)
+            | machine::Reply::ConsulRenewal { .. }
             | machine::Reply::LeaseRenewed(_)
             | machine::Reply::MirrorEnded(_)),
         ) => answered(reply.into()),

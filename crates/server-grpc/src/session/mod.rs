@@ -420,6 +420,7 @@ impl Client {
     fn process_calls(self: &Arc<Self>, calls: Vec<v1::SessionCall>, confirmed: u64) {
         let Front { cell, observer, .. } = &*self.front;
         observer.note_grpc_call(None);
+        self.count_calls(&calls);
         let mut writes = Writes::default();
         let mut reads = Vec::new();
         let mut refused = Vec::new();
@@ -471,6 +472,20 @@ impl Client {
         }
         if !refused.is_empty() {
             self.out.send(Outgoing::Answers(refused));
+        }
+    }
+
+    fn count_calls(&self, calls: &[v1::SessionCall]) {
+        let Some(address) = self.sender.address else { return };
+        let kind = |call: &v1::SessionCall| RequestKind::of(call.operation.as_ref());
+        for run in calls.chunk_by(|one, next| kind(one) == kind(next)) {
+            self.front.count_calls(
+                &self.identity.principal,
+                address,
+                "grpc",
+                kind(&run[0]),
+                run.len() as u64,
+            );
         }
     }
 

@@ -18,7 +18,8 @@ function summary(all) {
   if (!all.opened) return headline("Consul's API is off.", prose("to serve it, set `consul.listen` on every replica"));
   return headline(
     `Consul's API has ${count(all.keys, "key")} and ${count(all.sessions, "session")}.`,
-    html`Its data takes ${bytes(all.bytes)}. Its instances are under <a href=${link("services")}>Services</a>.`,
+    html`Its data takes ${bytes(all.bytes)}. Its catalog is under <a href=${link("services")}>Services</a>
+      ${" "}and <a href=${link("hosts")}>Hosts</a>.`,
   );
 }
 

@@ -1,6 +1,6 @@
 // All locks that are in use.
 
-/** @import { Lock, Withheld } from "../types.js" */
+/** @import { Lock, LockSummary, Withheld } from "../types.js" */
 /** @import { List } from "../parts/filter.js" */
 import { html } from "../vendor/preact.js";
 import { read } from "../lib/api.js";
@@ -12,13 +12,20 @@ import { live } from "../parts/live.js";
 import { who } from "../parts/lock.js";
 import { PAGE_ROWS, table, usePages } from "../parts/table.js";
 import { headline, prose } from "../parts/text.js";
+import { locksOf, useOtherStores } from "./stores.js";
 
-/** @param {Lock[]} locks */
-function summary(locks) {
-  if (locks.length === 0) return "No lock is in use.";
-  const waiting = locks.reduce((sum, lock) => sum + lock.waiter_count, 0);
+const LISTED = "only locks that you may read are listed. etcd's are recognised by their keys `NAME/LEASE`";
+
+/** @param {Lock[]} ofTree @param {LockSummary[]} others */
+function summary(ofTree, others) {
+  const queues = [...ofTree.map((lock) => lock.waiter_count), ...others.map((lock) => lock.waiters)];
+  if (queues.length === 0) return "No lock is in use.";
+  const inUse = `${count(queues.length, "lock is", "locks are")} in use`;
+  // Consul's locks have no queue.
+  if (queues.includes(null)) return `${inUse}.`;
+  const waiting = queues.map(Number).reduce((sum, waiters) => sum + waiters);
   const waiters = waiting ? count(waiting, "client is", "clients are") : "nobody is";
-  return `${count(locks.length, "lock is", "locks are")} in use, and ${waiters} waiting.`;
+  return `${inUse}, and ${waiters} waiting.`;
 }
 
 /** @param {Lock} lock */
@@ -56,12 +63,14 @@ const LOCKS = {
 export function Locks() {
   const { after, buttons } = usePages();
   const { filter, field } = useFilter("Path, client or principal");
+  const others = useOtherStores(locksOf, filter);
   return live(usePoll(after, () => read("locks", "/", { after, limit: PAGE_ROWS })), ({ locks: rows, more, withheld }) => html`
-    ${headline(more || after ? "Locks in use" : summary(rows), "Only locks on nodes that you may read are listed.")}
+    ${headline(more || after || !others.isWhole ? "Locks in use" : summary(rows, others.rows), prose(LISTED))}
     ${withheld.map(embargo)}
     ${field}
     ${filter ? html`<${Matches} key=${filter} list=${LOCKS} filter=${filter} />` : html`
       ${LOCKS.show(rows)}
-      ${rows.length === 0 && html`<p class="empty">${prose("to see one, run `bramah lock /job -- sleep 60`")}</p>`}
-      ${buttons(more, rows.at(-1)?.path)}`}`);
+      ${rows.length + others.rows.length === 0 && html`<p class="empty">${prose("to see one, run `bramah lock /job -- sleep 60`")}</p>`}
+      ${buttons(more, rows.at(-1)?.path)}`}
+    ${others.sections}`);
 }

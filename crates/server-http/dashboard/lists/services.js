@@ -13,8 +13,11 @@ import { pageOf, table, usePages } from "../parts/table.js";
 import { headline, prose } from "../parts/text.js";
 
 const HEALTHS = /** @type {const} */ (["passing", "warning", "critical"]);
-const STATES = { passing: "well", warning: "warn", critical: "bad" };
+export const STATES = { passing: "well", warning: "warn", critical: "bad" };
 const WORST_FIRST = ["bad", "warn", "well", "unknown"];
+
+/** @param {Service} service */
+const title = ({ name, registered_as }) => registered_as ?? name;
 
 /** @param {Service} service */
 const size = ({ passing, warning, critical }) => passing + warning + critical;
@@ -28,9 +31,9 @@ function state(service) {
 
 /** @param {Service} service */
 function summary(service) {
-  if (size(service) === 0) return `${service.name} has no instances.`;
-  if (service.unchecked) return `Nobody runs the checks of ${service.name}, so its health may be wrong.`;
-  return `${service.name} has ${number(service.passing)} of ${count(size(service), "instance")} passing.`;
+  if (size(service) === 0) return `${title(service)} has no instances.`;
+  if (service.unchecked) return `Nobody runs the checks of ${title(service)}, so its health may be wrong.`;
+  return `${title(service)} has ${number(service.passing)} of ${count(size(service), "instance")} passing.`;
 }
 
 /** @param {Service[]} services Worst first. */
@@ -39,7 +42,8 @@ function verdict(services) {
   if (!worst) return headline("No service is registered.", prose("add one with `bramah service register`"));
   const instances = services.reduce((sum, service) => sum + size(service), 0);
   const totals = `${count(services.length, "service has", "services have")} ${count(instances, "instance")} in all.`;
-  return headline(state(worst) === "well" ? "All instances are passing." : summary(worst), totals, state(worst));
+  const detail = html`${totals} <a href=${link("hosts")}>See the hosts</a>`;
+  return headline(state(worst) === "well" ? "All instances are passing." : summary(worst), detail, state(worst));
 }
 
 /** Instances without a port get no traffic, but their health matters. @param {Service} service */
@@ -54,13 +58,13 @@ function All() {
   return live(usePoll("services", () => read("services")), (answer) => {
     const services = answer.services.map(withHidden);
     const sorted = WORST_FIRST.flatMap((wanted) => services.filter((service) => state(service) === wanted));
-    const { rows, buttons } = pageOf(sorted.filter(({ name }) => matches(filter, [name])), pages);
+    const { rows, buttons } = pageOf(sorted.filter((it) => matches(filter, [it.name, title(it)])), pages);
     const present = (/** @type {Service} */ service) => HEALTHS.filter((health) => service[health] > 0);
     return html`
       ${verdict(sorted)}
       ${field}
       ${table(rows, ({ name }) => name, [
-        ["Service", ({ name }) => html`<a href=${link("services", name)}><b>${name}</b></a>`],
+        ["Service", (it) => html`<a href=${link("services", it.name)}><b>${title(it)}</b></a>`],
         ["Health", (service) => html`<div class="meter">
           ${present(service).map((health) => html`
             <i class=${STATES[health]} style=${{ flexGrow: `${service[health]}` }} />`)}
@@ -97,9 +101,9 @@ function weightOf({ id, weight }) {
 function One({ name }) {
   const pages = usePages();
   const { filter, field } = useFilter("Name, health, zone, tag…", () => pages.skipTo(""));
-  return live(usePoll(name, () => read("services/", name)), ({ instances: listed, hidden = [], unchecked = false }) => {
+  return live(usePoll(name, () => read("services/", name)), ({ instances: listed, hidden = [], unchecked = false, registered_as }) => {
     const instances = [...listed, ...hidden];
-    const service = { name, unchecked, passing: 0, warning: 0, critical: 0 };
+    const service = { name, registered_as, unchecked, passing: 0, warning: 0, critical: 0 };
     for (const { health } of instances) service[health] += 1;
     const sorted = instances.toSorted((one, other) => HEALTHS.indexOf(other.health) - HEALTHS.indexOf(one.health));
     const { rows, buttons } = pageOf(sorted.filter((instance) => matches(filter, texts(instance))), pages);

@@ -13,6 +13,7 @@ import { live } from "../parts/live.js";
 import { PAGE_ROWS, table, usePages } from "../parts/table.js";
 import { headline } from "../parts/text.js";
 import { OneSession } from "./session.js";
+import { sessionsOf, useOtherStores } from "./stores.js";
 
 /** @param {Session} session */
 function locks({ holding, waiting }) {
@@ -43,15 +44,18 @@ const SESSIONS = {
 function All({ total }) {
   const { after, buttons } = usePages();
   const { filter, field } = useFilter("Client, session or principal");
+  const others = useOtherStores(sessionsOf, filter);
   return live(usePoll(after, () => SESSIONS.load(after, PAGE_ROWS)), ({ rows: sessions, more }) => {
     const open = ((more || after) && total) || sessions.length;
-    const title = `${open ? count(open, "session is", "sessions are") : "No session is"} open.`;
+    const where = others.sections.some(Boolean) ? " in the tree" : "";
+    const title = `${open ? count(open, "session is", "sessions are") : "No session is"} open${where}.`;
     return html`
       ${headline(title, "A client that stays silent for longer than its lease loses its session and its locks.")}
       ${field}
       ${filter
         ? html`<${Matches} key=${filter} list=${SESSIONS} filter=${filter} />`
-        : [sessionTable(sessions), buttons(more, sessions.at(-1)?.id)]}`;
+        : [sessionTable(sessions), buttons(more, sessions.at(-1)?.id)]}
+      ${others.sections}`;
   });
 }
 

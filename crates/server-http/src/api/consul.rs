@@ -194,7 +194,7 @@ fn unescape(text: &str) -> String {
 }
 
 /// The first rows, and whether there are more.
-fn page<T: Serialize>(rows: impl Iterator<Item = T>, limit: Option<u32>) -> (Vec<T>, bool) {
+pub(super) fn page<T: Serialize>(rows: impl Iterator<Item = T>, limit: Option<u32>) -> (Vec<T>, bool) {
     let limit = limit.unwrap_or(MAX_PAGE).min(MAX_PAGE) as usize;
     let (mut rows, mut page, mut bytes) = (rows.peekable(), Vec::new(), 0);
     while let Some(row) = rows.next_if(|_| page.len() < limit && bytes < PAGE_BYTES) {

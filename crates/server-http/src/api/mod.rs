@@ -20,6 +20,8 @@ mod prometheus;
 mod watch;
 mod keyspace;
 mod consul;
+mod hosts;
+mod stores;
 mod cell;
 mod mirrors;
 mod identity;
@@ -48,6 +50,8 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         watch::routes(),
         keyspace::routes(),
         consul::routes(),
+        hosts::routes(),
+        stores::routes(),
         cell::routes(),
         mirrors::routes(),
         identity::routes(),

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::consul_checks::{self, FailingCheck};
+use super::consul_checks::{self, CheckResult, given_name};
 use super::ephemeral::{self, OfOthers};
 use super::files::{read_file, update};
 use crate::call::Call;
@@ -95,6 +95,9 @@ struct Services {
 #[derive(Serialize, JsonSchema)]
 struct Service {
     name: String,
+    /// The name with which it was registered through Consul's API, if that is another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    registered_as: Option<String>,
     #[serde(flatten)]
     counts: HealthCounts,
     /// Further instances that get no traffic, because they were registered through Consul's API without a port.
@@ -125,6 +128,9 @@ struct LookUpOptions {
 
 #[derive(Serialize, JsonSchema)]
 struct Instances {
+    /// The name with which it was registered through Consul's API, if that is another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    registered_as: Option<String>,
     instances: Vec<Registered>,
     /// Further instances that get no traffic, because they were registered through Consul's API without a port.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -148,7 +154,7 @@ pub(super) struct Registered {
     revision: u64,
     /// If it was registered through Consul's API, the checks of the instance and its node that do not pass.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    failing_checks: Vec<FailingCheck>,
+    failing_checks: Vec<CheckResult>,
     #[serde(flatten)]
     #[schemars(with = "Instance")]
     pub(super) instance: registry::Instance,
@@ -181,6 +187,11 @@ fn service(state: &State, permissions: &Permissions<'_>, name: String) -> Result
     let (all, hidden) = instances_and_hidden(permissions, &name)?;
     let unchecked = is_unchecked(state, &name, &all);
     Ok(Service {
+        registered_as: all
+            .iter()
+            .chain(&hidden)
+            .find(|one| one.id.contains('@'))
+            .and_then(|one| given_name(permissions, &name, &one.id)),
         name,
         unchecked,
         counts: counts(&all),
@@ -199,6 +210,8 @@ async fn look_up(call: Call, wanted: LookUpOptions, (): ()) -> Result<Instances>
         let (permissions, service) = (state.permissions(call.principal()), &call.path[1..]);
         let (mut instances, mut hidden) = instances_and_hidden(&permissions, service)?;
         let unchecked = is_unchecked(state, service, &instances);
+        let of_consul = instances.iter().chain(&hidden).find(|one| one.id.contains('@'));
+        let registered_as = of_consul.and_then(|one| given_name(&permissions, service, &one.id));
         for list in [&mut instances, &mut hidden] {
             list.retain(|Registered { instance, .. }| {
                 (!wanted.healthy || instance.health.serves())
@@ -210,7 +223,7 @@ async fn look_up(call: Call, wanted: LookUpOptions, (): ()) -> Result<Instances>
                     consul_checks::failing(&permissions, service, &one.id).unwrap_or_default();
             }
         }
-        Ok(Instances { instances, hidden, unchecked, revision: state.revision() })
+        Ok(Instances { registered_as, instances, hidden, unchecked, revision: state.revision() })
     });
     reading.await
 }

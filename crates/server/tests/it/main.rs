@@ -18,6 +18,7 @@ mod mirrors;
 mod monitoring;
 mod mounts;
 mod outages;
+mod lock_kinds;
 mod principals;
 mod raw;
 mod recipes;

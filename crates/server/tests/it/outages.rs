@@ -12,6 +12,7 @@ use bramah_client::transport::Tcp;
 use bramah_client::{Client, Route};
 use bramah_etcd::pb::watch_request::RequestUnion;
 use bramah_etcd::{Code, Requests, Responses, Status, methods, pb};
+use bramah_server::internal::start_with_consul;
 use bramah_server::{InPlace, ServerConfig, Tuning};
 use bramah_wire::grpc_health::health_check_response::ServingStatus;
 use bramah_wire::grpc_health::health_client::HealthClient;
@@ -32,15 +33,15 @@ use crate::cell_proxy::Proxy;
 use crate::raw::{LIMIT, configs_of_three, eventually, nonce};
 use crate::recipes::in_time;
 
-struct Replica {
+pub(crate) struct Replica {
     running: Option<InPlace>,
-    cell: Cell,
+    pub(crate) cell: Cell,
     address: String,
     disk: GatedDisk,
 }
 
 impl Replica {
-    fn hang_disk(&self, hangs: bool) {
+    pub(crate) fn hang_disk(&self, hangs: bool) {
         self.disk.gate.change(|gate| gate.shut = hangs);
     }
 
@@ -51,7 +52,7 @@ impl Replica {
         .await
     }
 
-    async fn api(&self) -> Api {
+    pub(crate) async fn api(&self) -> Api {
         Api::at(self.address.parse().unwrap()).await
     }
 }
@@ -63,20 +64,37 @@ impl Drop for Replica {
 }
 
 /// A cell of three. The first replica is a follower.
-async fn three(folder: &std::path::Path, tuning: Tuning) -> [Replica; 3] {
+pub(crate) async fn three(folder: &std::path::Path, tuning: Tuning) -> [Replica; 3] {
     let mut replicas = Vec::new();
     for config in configs_of_three(folder) {
         let disk = GatedDisk::default();
         let world =
             World { disk: Arc::new(disk.clone()), transport: Arc::new(Tcp), clock: WallClock::system() };
         let address = config.clients_listen.clone();
-        let running = InPlace::start(ServerConfig { tuning: tuning.clone(), ..config }, world).await.unwrap();
+        let running = start_with_consul(
+            ServerConfig { tuning: tuning.clone(), ..config },
+            world,
+            None,
+            "127.0.0.1:0".into(),
+        )
+        .await
+        .unwrap();
         replicas.push(Replica { cell: running.cell().clone(), running: Some(running), address, disk });
     }
     let etcd = replicas[0].etcd().await;
     eventually("the keyspace takes writes", async || put(&etcd).await.ok()).await;
     replicas.sort_by_key(|replica| replica.cell.leadership().borrow().here);
     replicas.try_into().ok().unwrap()
+}
+
+/// A replica whose disk hangs cannot follow a new leader, so a busy machine must not cause an election.
+pub(crate) fn without_elections() -> Tuning {
+    Tuning {
+        election_min: Duration::from_millis(2_500),
+        election_max: Duration::from_secs(3),
+        slow_disk: Duration::ZERO,
+        ..Tuning::default()
+    }
 }
 
 fn channel(address: &str) -> Channel {
@@ -200,14 +218,7 @@ async fn session<F: futures_util::Stream<Item = ()> + Send + 'static>(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_leave_a_follower_whose_disk_hangs_and_keep_their_leases() {
     let folder = tempfile::tempdir().unwrap();
-    // A replica whose disk hangs cannot follow a new leader, so a busy machine must not cause an election.
-    let tuning = Tuning {
-        election_min: Duration::from_millis(2_500),
-        election_max: Duration::from_secs(3),
-        slow_disk: Duration::ZERO,
-        ..Tuning::default()
-    };
-    let [hung, well, _third] = three(folder.path(), tuning).await;
+    let [hung, well, _third] = three(folder.path(), without_elections()).await;
     let mut waiters = Waiters::at(&hung).await;
     let client = Client::builder().addresses(&hung.address).route(Route::Any).deadline(LIMIT);
     let client = client.connect().await.unwrap();

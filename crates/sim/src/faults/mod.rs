@@ -46,6 +46,7 @@ mod partition;
 mod paused;
 mod power_cut;
 mod redeployed_workers;
+mod full_tenants;
 mod reset_connections;
 mod returning_leader;
 mod rolling_restart;
@@ -148,6 +149,7 @@ fn of_cell() -> Vec<Box<dyn Fault>> {
         Box::new(applications_die::ApplicationsDie),
         Box::new(cancelled_twins::CancelledTwins),
         Box::new(redeployed_workers::RedeployedWorkers),
+        Box::new(full_tenants::FullTenants),
         Box::new(clock_jump::ClockJump),
         Box::new(clock_rate::ClockRate),
         Box::new(compacted_deletion::CompactedDeletion),

@@ -52,6 +52,7 @@ mod report;
 mod cells;
 mod disasters;
 mod picture;
+mod tenants;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -450,6 +450,9 @@ pub struct SourceSummary {
     /// The mirrors by which the source itself copies the scope, or a part of it.
     #[prost(message, repeated, tag = "2")]
     pub mirrors: ::prost::alloc::vec::Vec<MirrorStatus>,
+    /// The source is in `/consul` of a cell that serves Consul's API. It has the ACLs of keys, but not the keys.
+    #[prost(bool, tag = "3")]
+    pub is_of_consul: bool,
 }
 /// Only the first request of a stream has fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bramah_server::probe;
 
 use super::finding::{Finding, time};
-use crate::command::status::bytes;
+use crate::numbers::bytes;
 use crate::settings::Settings;
 
 /// How often and how long to measure: long enough for a pause of the disk to show.

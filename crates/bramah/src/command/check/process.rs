@@ -7,7 +7,7 @@ use std::path::Path;
 use rustix::process::{Resource, getrlimit};
 
 use super::finding::Finding;
-use crate::command::status::bytes;
+use crate::numbers::bytes;
 use crate::platform::proc_folder;
 use crate::settings::Settings;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bramah_etcd::methods::HASH_KV;
 use bramah_etcd::{Status, pb};
 
-use super::connection::{Connection, is_denied};
 use super::source;
 use crate::cli::{ImportArgs, Shared};
+use crate::command::etcd_connection::{Connection, is_denied};
 use crate::output::Failure;
 
 /// How much longer than other calls it may take to hash a whole history.

@@ -11,9 +11,9 @@ use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::comparison::Comparison;
-use super::connection::{Connection, is_denied};
 use super::{losses, paged, source};
 use crate::cli::{ImportArgs, Shared};
+use crate::command::etcd_connection::{Connection, is_denied};
 use crate::numbers::{with_noun, with_separators};
 use crate::output::{Exit, Failure, Printer};
 

@@ -11,12 +11,12 @@ use bramah_etcd::{Status, escape, pb};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::connection::{Connection, is_denied, within};
 use crate::cli::{EtcdUser, Shared};
+use crate::command::etcd_connection::{Connection, is_denied, within};
 use crate::command::table;
 use crate::output::{Failure, Printer};
 
-pub(super) async fn ls(
+pub(in crate::command) async fn ls(
     shared: &Shared,
     user: &EtcdUser,
     prefix: &OsStr,
@@ -71,7 +71,7 @@ async fn read_all(cell: &Connection, request: &pb::RangeRequest) -> Result<pb::R
     Ok(all)
 }
 
-pub(super) async fn get(
+pub(in crate::command) async fn get(
     shared: &Shared,
     user: &EtcdUser,
     key: &OsStr,

@@ -6,12 +6,12 @@ use bramah_etcd::methods::{RANGE, STATUS, TXN};
 use bramah_etcd::pb;
 use bramah_server::EtcdOptions;
 
-use super::connection::Connection;
 use super::source;
 use super::status::newest;
 use crate::cli::{ClientTls, EtcdAccess, EtcdUrl, Shared};
 use crate::command::connect::tls_settings;
-use crate::command::status::bytes;
+use crate::command::etcd_connection::Connection;
+use crate::numbers::bytes;
 use crate::output::Failure;
 
 /// The highest limits that a cell can have.

@@ -1,8 +1,6 @@
 //! `bramah etcd …`: shows the keyspace, and fills it from etcd.
 
-mod connection;
-mod keys;
-mod copy;
+pub(super) mod keys;
 mod roles;
 mod source;
 mod paged;
@@ -13,7 +11,6 @@ mod import;
 mod moving;
 mod unfence;
 
-pub(super) use self::copy::copy_keys;
 pub(super) use self::roles::Roles;
 use bramah_etcd::moving::{Order, SwitchChecks};
 

@@ -8,11 +8,11 @@ use bramah_etcd::pb;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::connection::{Connection, is_denied, transport};
 use super::status::{move_json, newest};
 use super::{import, losses, source};
 use crate::cli::{EtcdAccess, EtcdUrl, EtcdUser, Shared};
 use crate::command::connect::tls_settings;
+use crate::command::etcd_connection::{Connection, is_denied, transport};
 use crate::numbers::{with_noun, with_separators};
 use crate::output::{Exit, Failure, Printer};
 

@@ -7,8 +7,8 @@ use bramah_etcd::methods::{LEASE_TIME_TO_LIVE, RANGE};
 use bramah_etcd::pb;
 use bytes::Bytes;
 
-use super::connection::Connection;
 use super::source::{is_unsupported, refused};
+use crate::command::etcd_connection::Connection;
 use crate::output::Failure;
 
 const PAGE_KEYS: i64 = 500;

@@ -8,8 +8,8 @@ use bramah_etcd::pb;
 use bramah_etcd::pb::permission::Type;
 use prost::Message;
 
-use super::connection::Connection;
 use crate::cli::Shared;
+use crate::command::etcd_connection::Connection;
 use crate::output::Failure;
 
 pub(in crate::command) struct Roles {

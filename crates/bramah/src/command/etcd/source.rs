@@ -7,8 +7,8 @@ use bramah_etcd::methods::{ALARM, RANGE, SNAPSHOT, STATUS};
 use bramah_etcd::pb::alarm_request::AlarmAction;
 use bramah_etcd::{Code, Status, pb};
 
-use super::connection::{Connection, is_denied, within};
 use crate::cli::{ClientTls, EtcdAccess, EtcdUrl, EtcdUser, Shared};
+use crate::command::etcd_connection::{Connection, is_denied, within};
 use crate::output::Failure;
 
 /// The SHA-256 that follows the bytes that etcd announces.

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use crate::cli::Shared;
 use crate::command::connect::{status_builder, status_replies_of_all};
-use crate::command::status::{bytes, nobody};
-use crate::numbers::{with_noun, with_separators};
+use crate::command::status::nobody;
+use crate::numbers::{bytes, with_noun, with_separators};
 use crate::output::{Failure, Printer};
 
 /// Shows the keyspace of the replica with the newest state. Like `bramah status`, this needs no leader.

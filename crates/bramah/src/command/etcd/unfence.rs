@@ -10,10 +10,10 @@ use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::connection::{is_denied, read_secret, transport};
 use super::moving::members;
 use super::source;
 use crate::cli::{Shared, UnfenceArgs};
+use crate::command::etcd_connection::{is_denied, read_secret, transport};
 use crate::output::{Exit, Failure, Printer};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);

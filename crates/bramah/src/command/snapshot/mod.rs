@@ -9,13 +9,14 @@ mod restore;
 mod save;
 mod at_start;
 
+use std::path::Path;
 use std::time::Duration;
 
-use bramah_server::backup::{Backup, BackupHeader, utc_text};
+use bramah_server::backup::{Backup, BackupHeader, Until, utc_text};
 use serde_json::{Value, json};
 
 pub(super) use self::at_start::restore_at_start;
-use crate::cli::{Shared, SnapshotCommand};
+use crate::cli::{Shared, SnapshotCommand, StoreArgs};
 use crate::numbers::{with_noun, with_separators};
 use crate::output::Failure;
 
@@ -29,6 +30,20 @@ pub async fn run(shared: &Shared, command: SnapshotCommand) -> Result<(), Failur
         SnapshotCommand::Verify(args) => verify::run(shared, &args).await,
         SnapshotCommand::Restore(args) => restore::run(shared, args).await,
     }
+}
+
+/// Reads a backup, or rebuilds the state of a moment from an archive.
+pub(super) async fn read_at(
+    place: &Path,
+    store: &StoreArgs,
+    history: Option<u64>,
+    until: Until,
+) -> Result<Backup, Failure> {
+    let found = source::Source::of(place, store)?.find(history, until).await?;
+    for why in &found.passed_over {
+        eprintln!("warning: {why}");
+    }
+    Ok(found.backup)
 }
 
 fn describe(header: &BackupHeader) -> String {

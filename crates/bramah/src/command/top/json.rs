@@ -31,7 +31,8 @@ pub(super) fn as_json(picture: &Picture<'_>) -> Value {
         })
         .collect();
     let problems: Vec<Value> = problems.iter().map(problem_json).collect();
-    json!({
+    let callers = lists.found.callers.as_ref();
+    let mut json = json!({
         "cell": best.map(|best| &best.cell),
         "leader": now.leader,
         "term": now.leader.map(|_| now.term),
@@ -45,7 +46,12 @@ pub(super) fn as_json(picture: &Picture<'_>) -> Value {
         "locks": lists.found.locks,
         "sessions": lists.found.sessions,
         "lists_error": lists.error,
-    })
+        "busiest": callers.and_then(|found| found.as_ref().ok()),
+        "busiest_error": callers.and_then(|found| found.as_ref().err()),
+    });
+    lists.found.other_locks.report(&mut String::new(), &mut json);
+    lists.found.other_sessions.report(&mut String::new(), &mut json);
+    json
 }
 
 fn pace(rate: f64, latencies: &Latencies) -> Value {

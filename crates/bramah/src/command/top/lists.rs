@@ -1,13 +1,17 @@
-//! The locks for which most clients wait, and the sessions that use most locks and handles. They are asked for
+//! The locks for which most clients wait, and the sessions that use most locks and handles, in all stores, and the busiest
+//! callers. They are asked for
 //! in the background, because a cell without a leader does not answer.
 
 use std::time::{Duration, Instant};
 
 use bramah_client::{Error, LockInfo, SessionEntry};
+use bramah_server::internal::BusiestCallers;
 use tokio::task::JoinHandle;
 
-use crate::cli::Shared;
+use crate::cli::{EtcdUser, Shared};
 use crate::command::connect::builder;
+use crate::command::stores::holders::{Locks, Sessions, beside_tree};
+use crate::command::stores::{Api, Store};
 
 /// How often to ask, at most: lists cost more than the status.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -28,6 +32,11 @@ pub(super) struct Found {
     pub(super) locks: Vec<LockInfo>,
     /// Those that wait for and hold most locks come first.
     pub(super) sessions: Vec<SessionEntry>,
+    /// Those of etcd's and Consul's clients.
+    pub(super) other_locks: Locks,
+    pub(super) other_sessions: Sessions,
+    /// Or why they are not shown.
+    pub(super) callers: Option<Result<BusiestCallers, String>>,
 }
 
 /// The last answer, and the request that is under way.
@@ -76,7 +85,23 @@ async fn ask(shared: Shared) -> Result<Found, Error> {
     let locks = client.lock_page().waited_for().limit(LOOK_AT).await;
     let sessions = client.session_page().limit(LOOK_AT).await;
     client.close().await;
-    Ok(sorted(locks?.locks, sessions?.sessions))
+    let of_tree = sorted(locks?.locks, sessions?.sessions);
+
+    let api = Api::connect(&Shared { timeout: limit, ..shared }, &EtcdUser::default()).await;
+    let stores = beside_tree(Store::Tree);
+    let mut other_locks = Locks::of(&api, &stores, |api, store| api.locks(store, "", LOOK_AT as usize)).await;
+    for (_, locks) in &mut other_locks.shown {
+        locks.sort_by_key(|lock| std::cmp::Reverse(lock.waiters));
+        locks.truncate(KEEP);
+    }
+    let mut other_sessions =
+        Sessions::of(&api, &stores, |api, store| api.sessions(store, "", LOOK_AT as usize)).await;
+    for (_, sessions) in &mut other_sessions.shown {
+        sessions.sort_by_key(|session| std::cmp::Reverse(session.holding));
+        sessions.truncate(KEEP);
+    }
+    let callers = async { api?.get("callers").await }.await.map_err(|failure| failure.message);
+    Ok(Found { other_locks, other_sessions, callers: Some(callers), ..of_tree })
 }
 
 fn sorted(mut locks: Vec<LockInfo>, mut sessions: Vec<SessionEntry>) -> Found {
@@ -86,5 +111,5 @@ fn sorted(mut locks: Vec<LockInfo>, mut sessions: Vec<SessionEntry>) -> Found {
     locks.truncate(KEEP);
     sessions.sort_by_key(|session| std::cmp::Reverse((session.waiting, session.holding, session.handles)));
     sessions.truncate(KEEP);
-    Found { locks, sessions }
+    Found { locks, sessions, ..Found::default() }
 }

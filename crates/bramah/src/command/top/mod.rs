@@ -3,6 +3,7 @@
 mod sample;
 mod lists;
 mod text;
+mod tenants;
 mod picture;
 mod json;
 mod terminal;

@@ -7,11 +7,10 @@ use bramah_client::{Latencies, LockInfo, LockParty, SessionEntry};
 
 use super::lists::Lists;
 use super::sample::{Activity, activity};
+use super::tenants;
 use super::text::{Line, cell, cut, wrap};
-use crate::command::lock::since;
-use crate::command::status::bytes;
 use crate::command::status::survey::{Replica, Survey};
-use crate::numbers::with_separators;
+use crate::numbers::{bytes, since, with_separators};
 
 /// The headings and widths of the columns for replicas. With the blanks between them they fit into 80 columns.
 const COLUMNS: [(&str, usize); 8] = [
@@ -58,12 +57,20 @@ impl Picture<'_> {
                 lines.extend(wrapped.into_iter().map(|line| Line::plain(format!("  {line}"))));
             }
         }
-        let (locks, sessions) = (self.locks(), self.sessions());
-        // Each list may use half of the rest, or more if the other one needs less.
+        let found = &self.lists.found;
+        let mut lists = [
+            tenants::callers(found),
+            self.locks(),
+            tenants::locks(found),
+            self.sessions(),
+            tenants::sessions(found),
+        ];
+        // The longest list gives up a line until all fit.
         let rest = height.map_or(usize::MAX, |height| height.saturating_sub(lines.len()));
-        let for_locks = locks.len().min((rest / 2).max(rest.saturating_sub(sessions.len())));
-        lines.extend(locks.into_iter().take(for_locks));
-        lines.extend(sessions.into_iter().take(rest - for_locks));
+        for _ in rest..lists.iter().map(Vec::len).sum() {
+            lists.iter_mut().max_by_key(|list| list.len()).and_then(Vec::pop);
+        }
+        lines.extend(lists.into_iter().flatten());
         lines.truncate(height.unwrap_or(usize::MAX));
         lines.iter_mut().for_each(|line| line.text = cut(&line.text, width));
         lines

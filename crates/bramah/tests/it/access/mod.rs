@@ -3,6 +3,7 @@
 mod closing;
 mod init;
 mod nodes;
+mod tenants;
 mod table;
 mod tokens;
 

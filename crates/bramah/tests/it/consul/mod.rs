@@ -8,13 +8,16 @@ pub(crate) mod dns;
 mod faults;
 mod keys;
 mod other_features;
+mod tools;
+mod undoing;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 
-use serde_json::Value;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Value, json};
 
 use crate::support::{PATIENCE, ProcessCell, Replica, bramah, look_until, ports};
 
@@ -52,6 +55,16 @@ impl ConsulCell {
         let agent = Replica::spawn(agent.args(["--listen", &api.address]).args(flags));
         api.wait_until_ready();
         agent
+    }
+
+    /// Runs a command whose words are separated by blanks.
+    fn run(&self, command: &str) -> std::process::Output {
+        self.cell.run(&Vec::from_iter(command.split(' ')))
+    }
+
+    #[track_caller]
+    fn json(&self, command: &str) -> Value {
+        self.cell.json(&Vec::from_iter(command.split(' ')))
     }
 
     /// Bramah's own HTTP API.
@@ -139,6 +152,18 @@ impl Api {
 
     fn wait_until_ready(&self) {
         self.until("agent/self", "/Config/Datacenter", "dc1");
+    }
+
+    /// A put through etcd's gateway on the client port.
+    pub(crate) fn put_in_etcd(&self, key: &str, value: &str, lease: i64) -> Answer {
+        let [key, value] = [key, value].map(|text| BASE64_STANDARD.encode(text));
+        self.send("POST", "/v3/kv/put", &json!({ "key": key, "value": value, "lease": lease }).to_string())
+    }
+
+    /// Asks for one of etcd's locks with a new lease.
+    pub(crate) fn contend_in_etcd(&self, lock: &str, lease: i64) {
+        self.send("POST", "/v3/lease/grant", &json!({ "ID": lease, "TTL": 600 }).to_string()).ok();
+        self.put_in_etcd(&format!("{lock}/{lease:x}"), "", lease).ok();
     }
 
     pub(crate) fn session(&self, terms: impl ToString) -> String {

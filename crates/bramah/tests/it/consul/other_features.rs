@@ -49,8 +49,12 @@ fn commands_show_the_keys_limit_them_and_tell_the_names_of_services() {
 
     api.put("agent/service/register", json!({ "Name": "node_exporter", "Port": 9100 })).ok();
     let name = "node-exporter-d1b5bcc844bf";
-    assert_fails(&cell.run(&["service", "lookup", "node_exporter"]), 2, &[name]);
-    assert!(stdout(&cell.run(&["service", "lookup", name])).contains("9100"));
+    for known in [name, "node_exporter"] {
+        assert!(stdout(&cell.run(&["service", "lookup", known])).contains("9100"));
+    }
+    assert!(stdout(&cell.run(&["service", "ls"])).contains("node_exporter"));
+    assert_eq!(cell.json(&["service", "ls"])["services"][0]["service"], name);
+    assert_fails(&cell.run(&["service", "lookup", "other_exporter"]), 2, &["other-exporter-"]);
 }
 
 #[test]
@@ -63,6 +67,7 @@ fn a_mirrored_service_can_be_watched_but_not_registered() {
     until_success(|| cell.run(&["cell", "add", "west", &west.addresses()]));
     let service = |name| json!({ "Name": name, "Port": 80, "Tags": ["a=`b c`"], "Check": { "TTL": "1h" } });
 
+    assert_fails(&cell.run(&["mirror", "add", "/ls/west/consul", "/copy"]), 1, &["cannot be mirrored"]);
     there.put("agent/service/register", service("web")).ok();
     cell.json(&["mirror", "add", "/ls/west/services/web", "/services/web-west"]);
     here.until("health/checks/web-west", "/0/Status", "critical");
@@ -72,4 +77,6 @@ fn a_mirrored_service_can_be_watched_but_not_registered() {
     here.put("agent/service/register", service("web-west")).fails(500, "mirror");
     there.put("agent/service/deregister/web", "").ok();
     here.until("catalog/services", "", json!({}));
+    there.put("agent/service/register", service("web")).ok();
+    here.until("health/checks/web-west", "/0/Status", "critical");
 }

@@ -13,9 +13,9 @@ use crate::results::outcome::Refusal;
 use crate::results::stat::NodeKind;
 use crate::state::State;
 use crate::tree::event::{Change, Event};
-use crate::tree::node::Node;
+use crate::tree::node::{Kind, Node};
 use crate::tree::quota::{Claim, Usage};
-use crate::version::ACCESS_VERSION;
+use crate::version::{ACCESS_VERSION, SHARING_VERSION};
 
 /// A call that goes through more keys than this takes long.
 const MANY_KEYS: usize = 2_000;
@@ -23,6 +23,18 @@ const MANY_KEYS: usize = 2_000;
 /// The table, if it was opened. This checks no permission.
 pub fn table(state: &State) -> Option<&Arc<Table>> {
     state.consul.as_ref()
+}
+
+/// Whether the API has created this directory for a service that is gone, and nobody has given it ACLs or a quota.
+pub fn is_abandoned(state: &State, directory: &Path) -> bool {
+    let parent = directory.parent().and_then(|parent| state.node(&parent));
+    let is_plain = |(node, parent): (&Node, &Node)| {
+        node.kind == Kind::Directory { children: 0 } && node.acl == parent.acl
+    };
+    state.node(directory).zip(parent).is_some_and(is_plain)
+        && table(state).is_some_and(|table| table.attachment(directory).is_some())
+        && !state.tree.quotas.table.contains_key(directory)
+        && state.lock(directory).is_none()
 }
 
 /// What a principal may do with the table.
@@ -83,6 +95,8 @@ impl Limits for Rights<'_> {
 
     fn check_room(&self, bytes: u64, claim: Claim) -> Result<(), Refusal> {
         let (quotas, usage) = (&self.state.tree.quotas, |bytes| Usage { nodes: 0, bytes });
+        let claim =
+            if self.state.version >= SHARING_VERSION { claim } else { claim.min(Claim::Coordination) };
         quotas.check(&Path::internal(ROOT), Some(claim), usage(quotas.consul_bytes), usage(bytes))
     }
 
@@ -123,17 +137,35 @@ impl State {
     ) -> Result<Reply, Error> {
         if let Operation::Edit(edit) = &operation {
             self.check_edit(edit, principal)?;
+            let directories = edit.0.iter().filter_map(|file| file.path.parent());
+            let new_services =
+                Vec::from_iter(directories.filter(|it| self.node(it).is_none() && Subject::of(it).is_some()));
             on_tree(self, edit.command())?;
+            if self.version >= SHARING_VERSION {
+                new_services
+                    .into_iter()
+                    .for_each(|directory| self.open_consul().attach(directory, Default::default()));
+            }
         }
         let mut table = self.consul.take().unwrap_or_default();
         let result =
             operate(Arc::make_mut(&mut table), operation, Rights { state: self, principal }, changed);
+        if self.version >= SHARING_VERSION {
+            self.tree.quotas.consul_bytes = table.bytes();
+            Arc::make_mut(&mut table).keys.reap_tombstones(|| self.tree.quotas.free_bytes());
+        }
         self.set_consul(table);
         result
     }
 
     fn check_edit(&self, Edit(files): &Edit, principal: &Principal) -> Result<(), Error> {
         if files.iter().any(|file| self.node(&file.path).map(|node| node.modified_revision) != file.known) {
+            return Err(Error::Overtaken);
+        }
+        let is_wanted = |path| self.tree.directory_node(path).is_ok() && !is_abandoned(self, path);
+        if self.version >= SHARING_VERSION
+            && files.iter().any(|file| file.new.is_none() && is_wanted(&file.path))
+        {
             return Err(Error::Overtaken);
         }
         let growth = |file: &FileEdit| {

@@ -2,14 +2,17 @@
 
 use super::*;
 use crate::apply::respond_with_news;
-use crate::command::{RaiseVersion, SetAcl};
+use crate::command::prefix_quota::SetPrefixQuota;
+use crate::command::{RaiseVersion, SetAcl, SetQuota};
 use crate::consul::{Call, Entry, News, Terms, Uuid};
 use crate::encoding::batch::{BatchBuilder, LogEntry, append_to_run, decode_touching, encode_tagged};
 use crate::encoding::conditions::Conditions;
 use crate::keyspace::Origin;
 use crate::names::principal::AclNames;
+use crate::names::store::Store;
 use crate::sessions::session::Identity;
 use crate::testing::{Cell, create_directories, delete, path, set_with};
+use crate::tree::quota::Quota;
 
 struct Consul {
     cell: Cell,
@@ -214,4 +217,50 @@ fn only_version_8_raises_indexes_for_acls_and_keeps_a_directory_that_guards_keys
         assert!(consul.table().keys.floor >= after[0]);
         assert_eq!(consul.cell.run(delete("/consul/a")).is_err(), to == 8);
     }
+}
+
+#[test]
+fn the_quota_of_a_prefix_refuses_only_growth_below_it_and_no_release() {
+    let mut consul = Consul::new();
+    let id = consul.session(false);
+    assert!(consul.does(Verb::Lock(id), "app/lock"));
+    let quota = Quota { nodes: None, bytes: Some(1) };
+    SetPrefixQuota { store: Store::Consul, prefix: "app/".into(), quota }
+        .apply(&mut consul.cell.state)
+        .unwrap();
+    assert!(!consul.does(Verb::Set, "app/new") && consul.does(Verb::Set, "apple"));
+    consul.cell.state.tree.set_quota(Path::root(), quota).unwrap();
+    consul.call(Operation::Renew(id)).unwrap();
+    consul.call(Operation::Txn(vec![step(Verb::Unlock(id), "app/lock", "a longer value")])).unwrap();
+    consul.cell.state.begin_history(7, 1_000).unwrap();
+    let counted = Vec::from_iter(SetPrefixQuota::all_of(&consul.cell.state).map(|(_, used)| used));
+    assert_eq!(counted, [Usage { nodes: 1, bytes: 22 }]);
+    assert!(consul.does(Verb::DeleteTree, "app/"));
+}
+
+#[test]
+fn a_stored_quota_below_consul_limits_no_key_and_a_new_one_is_refused() {
+    let mut consul = Consul::new();
+    let limit = |bytes| {
+        Command::SetQuota(SetQuota { path: path("/consul/app"), quota: Quota { nodes: None, bytes } })
+    };
+    consul.call(Operation::Open).unwrap();
+    consul.cell.run(create_directories("/consul/app")).unwrap();
+    consul.cell.state.version = 7;
+    consul.cell.run(limit(Some(1))).unwrap();
+    consul.cell.state.version = 8;
+    assert!(consul.does(Verb::Set, "app/key"));
+    consul.cell.run(limit(None)).unwrap();
+    assert!(consul.cell.refused(limit(Some(1))).to_string().contains("quota set --consul app/"));
+}
+
+#[test]
+fn tombstones_give_way_when_room_is_short_and_no_index_falls() {
+    let mut consul = Consul::new();
+    consul.cell.state.tree.set_quota(Path::root(), Quota { nodes: None, bytes: Some(500) }).unwrap();
+    for key in ["a", "b", "c", "d"] {
+        assert!(consul.does(Verb::Set, key) && consul.does(Verb::Delete, key));
+        assert_eq!(consul.table().keys.index_of(key), consul.table().revision);
+    }
+    assert_eq!(consul.table().bytes(), 0);
 }

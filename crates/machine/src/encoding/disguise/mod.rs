@@ -89,6 +89,7 @@ impl Request {
             | Op::BeginTimeline(_)
             | Op::SetSpare(_)
             | Op::NoteMembers(_)
+            | Op::SetPrefixQuota(_)
             | Op::Consul(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
@@ -205,6 +206,7 @@ impl From<Reply> for Answer {
                 Answer::Txn { held: true, answers: vec![opened, Answer::LockAcquired { generation, shared }] }
             }
             Reply::Withheld { waiters, .. } => Answer::LockWaiting { waiters },
+            Reply::ConsulRenewal { .. } => Answer::Done,
         }
     }
 }

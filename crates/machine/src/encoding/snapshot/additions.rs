@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::SnapshotError;
 use super::records::{RecordReader, RecordWriter};
+use crate::command::prefix_quota::SetPrefixQuota;
 use crate::encoding::disguise;
 use crate::keyspace::link::{Link, Phase};
 use crate::keyspace::move_cause::MoveCause;
@@ -33,6 +34,8 @@ pub(super) enum Addition {
     MoveCauses([Option<MoveCause>; 3]),
     /// The records of Consul's table follow the additions.
     Consul,
+    /// Its usage is counted again.
+    PrefixQuota(SetPrefixQuota),
 }
 
 fn of(state: &State) -> Vec<Addition> {
@@ -48,6 +51,7 @@ fn of(state: &State) -> Vec<Addition> {
         .chain((*state.roster != Roster::default()).then(|| Addition::Roster(Roster::clone(&state.roster))))
         .chain(causes.filter(|causes| causes.iter().any(Option::is_some)).map(Addition::MoveCauses))
         .chain(state.consul.as_ref().map(|_| Addition::Consul))
+        .chain(SetPrefixQuota::all_of(state).map(|(set, _)| Addition::PrefixQuota(set)))
         .collect()
 }
 
@@ -67,6 +71,8 @@ fn add(state: &mut State, addition: Addition) {
                 .map(|link| Arc::new(Link { why, trouble, difference, ..Link::clone(link) }));
         }
         Addition::Consul => {}
+        // `restore` notices one that is refused.
+        Addition::PrefixQuota(set) => drop(set.insert(state)),
         Addition::DiskLimit => state.tree.quotas.is_limited_by_disk = true,
         Addition::StandbyEnded => state.was_alone = state.move_phase() == Some(Phase::Returning),
     }

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 
 use crate::capacity::SetCapacity;
 use crate::cells::timeline::BeginTimeline;
+use crate::command::prefix_quota::SetPrefixQuota;
 use crate::command::{RecordLapses, RevokeSession, SetSpare};
 use crate::consul;
 use crate::mirror::NoteProgress;
@@ -72,6 +73,10 @@ impl Tagged for consul::Call {
     const TAG: u32 = 10;
 }
 
+impl Tagged for SetPrefixQuota {
+    const TAG: u32 = 11;
+}
+
 type Decoder = fn(&[u8]) -> Result<Op, String>;
 
 /// The commands that this binary knows. Each row is `(T::TAG, |bytes| arguments(bytes).map(Op::…))`.
@@ -86,6 +91,7 @@ const COMMANDS: &[(u32, Decoder)] = &[
     (SetCapacity::TAG, |bytes| arguments(bytes).map(Op::SetCapacity)),
     (NoteMembers::TAG, |bytes| arguments(bytes).map(Op::NoteMembers)),
     (consul::Call::TAG, |bytes| arguments(bytes).map(|call| Op::Consul(Box::new(call)))),
+    (SetPrefixQuota::TAG, |bytes| arguments(bytes).map(|set| Op::SetPrefixQuota(Box::new(set)))),
     #[cfg(test)]
     (tests::Probe::TAG, |bytes| {
         arguments(bytes).map(|tests::Probe(it)| Op::SetCapacity(SetCapacity::decode(it)))

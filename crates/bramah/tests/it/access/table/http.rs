@@ -56,6 +56,21 @@ const ROWS: &[(Allowed, &str, &str, &str)] = &[
     (Owner, "GET consul/key", "?key=pay/a", ""),
     (Filtered, "GET consul/keys", "", ""),
     (Filtered, "GET consul/sessions", "", ""),
+    (Identified, "GET consul/hosts", "", ""),
+    (Owner, "GET stores/usage", "?store=tree&prefix=/pay", ""),
+    (Filtered, "GET stores/usage", "?store=etcd&prefix=/pay/", ""),
+    (Filtered, "GET stores/usage", "?store=consul&prefix=pay/", ""),
+    (Filtered, "GET stores/locks", "?store=tree", ""),
+    (Filtered, "GET stores/locks", "?store=etcd", ""),
+    (Filtered, "GET stores/locks", "?store=consul", ""),
+    (Filtered, "GET stores/sessions", "?store=tree", ""),
+    (Filtered, "GET stores/sessions", "?store=etcd", ""),
+    (Filtered, "GET stores/sessions", "?store=consul", ""),
+    (Filtered, "GET stores/quotas", "?store=etcd", ""),
+    (Filtered, "GET stores/quotas", "?store=consul", ""),
+    (Admins, "PUT stores/quotas", "", r#"{"store":"etcd","prefix":"/pay/"}"#),
+    (Admins, "PUT stores/quotas", "", r#"{"store":"consul","prefix":"pay/"}"#),
+    (Admins, "GET callers", "", ""),
     (Admins, "GET backup", "", ""),
     (Admins, "POST members", "", r#"{"remove":[9]}"#),
     (Admins, "POST tokens/revoke", "", r#"{"token":"00000000000000000000000000000000"}"#),
@@ -84,7 +99,11 @@ pub(super) fn rows(table: &mut Table<'_>) {
     };
     site.admin("acl grant pay --no-token --directory /routes");
     api("pay").put("files/routes/pay", "");
-    site.api("pay").session(json!({ "Name": SECRET }));
+    let of_consul = site.api("pay").session(json!({ "Name": SECRET }));
+    site.api("pay").put(&format!("kv/pay/{SECRET}-lock?acquire={of_consul}"), "").ok();
+    api("pay").contend_in_etcd(&format!("/pay/{SECRET}"), 0xabc);
+    site.admin(&format!("quota set --keys /pay/{SECRET} --bytes 1MiB"));
+    site.admin(&format!("quota set --consul pay/{SECRET} --bytes 1MiB"));
     let sessions = BTreeMap::from(["", "web", "pay"].map(|caller| (caller, open(caller, 60_000))));
     let session = |caller: &str| sessions[caller]["session"].as_str().unwrap();
     let holder = api("pay").with(&format!("Bramah-Session: {}", session("pay")));

@@ -29,6 +29,8 @@ pub(super) struct Connection {
     /// What errors call the server.
     name: String,
     pub(super) limit: Duration,
+    /// That of the user who has signed in.
+    pub(super) token: Option<String>,
 }
 
 impl Connection {
@@ -63,7 +65,14 @@ impl Connection {
                 }
             };
             match within(limit / addresses.len() as u32, answered).await {
-                Ok(client) => return Ok(Connection { client, name: format!("{what} at {address}"), limit }),
+                Ok(client) => {
+                    return Ok(Connection {
+                        client,
+                        name: format!("{what} at {address}"),
+                        limit,
+                        token: None,
+                    });
+                }
                 Err(status) => errors.push(format!("{address} ({})", status.message.escape_debug())),
             }
         }
@@ -77,7 +86,7 @@ impl Connection {
         let Some((name, file)) = user.user.clone().zip(user.password_file.as_ref()) else { return Ok(self) };
         let password = read_secret(file)?.trim_end_matches('\n').to_owned();
         let signed_in = self.call(AUTHENTICATE, &pb::Password { name, password, ..Default::default() }).await;
-        match signed_in.and_then(|response| self.client.with_token(&response.token)) {
+        match signed_in.and_then(|response| self.client.with_token(self.token.insert(response.token))) {
             Ok(client) => self.client = client,
             Err(status) if status == Status::AUTH_NOT_ENABLED => {}
             Err(status) => return Err(self.failure(&status)),
@@ -96,6 +105,20 @@ impl Connection {
         request: &Q,
     ) -> Result<R, Status> {
         within(self.limit, self.client.call(method, request)).await
+    }
+
+    /// The error of a write, which may have been done if its answer is missing.
+    pub(super) fn write_failure(&self, status: &Status) -> Failure {
+        let failure = self.failure(status);
+        if *status == Error::NoSpace.into() {
+            failure.with_next("a quota or the cell is full; see `bramah quota ls` and `bramah du`")
+        } else if failure.exit == Exit::Unavailable && (*status == Status::TIMED_OUT || !is_of_server(status))
+        {
+            Failure { exit: Exit::Unknown, ..failure }
+                .with_next("it may have been done: check before you try again")
+        } else {
+            failure
+        }
     }
 
     /// The error of a call, with the name of the server.
