@@ -135,6 +135,10 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --turns N    number of turns of each variant (3); the results are medians
                          --json       print one JSON object on one line at the end
   bench --suite footprint  memory, idle system calls, disk bytes of keep-alives, and queued lock commands; also --peer etcd and --json
+  bench --suite fleet  what a change of health costs in a large catalog, beside Consul; then a fleet of agents through faults
+                         --only PART  `changes` or `agents`
+                         --agents N   number of agents (10,000), each with 17.2 instances on average
+                         --seconds S  duration of each measurement (20); also --quick and --json
   bench --suite bulk   the latency of small writes after loading 1.5 GB, and while a follower is replaced; also --json
   bench --suite instructions  count the instructions of all replicas with callgrind; also --only KEY, --seconds S (10) and --json
   bench … --record     put the results into docs/figures.json, and from there into the README and the manual

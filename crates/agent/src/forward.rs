@@ -1,139 +1,211 @@
 //! Serves the programs of the host. Each request goes to a replica with the caller's own token, unless it is a heartbeat that
-//! changes nothing.
+//! changes nothing, or the ledger answers it during an outage.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_consul::agent_calls::{self, FORWARDED, NODE, VOUCHER};
-use bramah_consul::problem::{Problem, Result, denied, invalid, unavailable};
+use bramah_consul::agent_calls;
+use bramah_consul::answer::Answer;
+use bramah_consul::changes::Change;
+use bramah_consul::problem::{Kind, Result, denied, invalid, unavailable};
 use bramah_consul::registrations::Heartbeat;
-use bramah_consul::request::{MAX_BODY_BYTES, TOKEN, Target, read_body};
+use bramah_consul::request::{Target, greeting};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
-use http_body_util::Full;
-use hyper::body::Incoming;
-use hyper::server::conn::http1::Builder;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::TcpStream;
-use tokio::time::Instant;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::host::{Accepted, Host};
+use crate::entries::{Owned, Owner};
+use crate::host::{Beat, Host, Link};
+use crate::ledger::Ledger;
 use crate::upstream::Repeat;
+use crate::{agreement, membership, outage};
 
 /// After this time, a heartbeat goes to the cell again, because its token may have been revoked.
 const TOKEN_TRUST: Duration = Duration::from_secs(300);
-const IDLE_LIMIT: Duration = Duration::from_secs(3_600);
+/// If the cell takes longer for a read or a heartbeat, the ledger answers. Load balancers wait little longer for a probe.
+const PATIENCE: Duration = Duration::from_secs(1);
+const NO_LEADER: &str = "No cluster leader: the agent reaches none";
 
-pub(crate) async fn serve(host: Arc<Host>, stream: TcpStream) {
-    let service = service_fn(|request| async {
-        Ok::<_, Infallible>(answer(&host, request).await.unwrap_or_else(Problem::response).map(Full::new))
-    });
-    let mut settings = Builder::new();
-    settings.timer(TokioTimer::new()).header_read_timeout(IDLE_LIMIT).title_case_headers(true);
-    let mut connection = std::pin::pin!(settings.serve_connection(TokioIo::new(stream), service));
-    tokio::select! {
-        _ = &mut connection => return,
-        () = host.stopped() => connection.as_mut().graceful_shutdown(),
-    }
-    let _ = connection.await;
-}
-
-async fn answer(host: &Arc<Host>, request: Request<Incoming>) -> Result<Response<Bytes>> {
+pub(crate) async fn answer(host: &Arc<Host>, request: Request<Bytes>) -> Result<Response<Bytes>> {
     let (head, body) = request.into_parts();
+    if let Some(greeting) = greeting(&head) {
+        return Ok(Answer::text(greeting).response());
+    }
     let target = Target::of(&head)?;
     if target.path.starts_with(agent_calls::PREFIX) {
         return Err(denied("act as the agent"));
     }
-    let body = read_body(body, MAX_BODY_BYTES, |_| Ok(())).await?;
-    let request = Request::builder()
-        .method(&head.method)
-        .uri(head.uri)
-        .header(NODE, host.node.as_bytes())
-        .header(FORWARDED, "true")
-        .header(VOUCHER, host.token());
-    let request =
-        request.header(TOKEN, target.token.as_deref().unwrap_or_default()).body(body).map_err(invalid)?;
-    if head.method == Method::GET {
-        return query(host, &target, request).await;
+    let who = Owner::Program { token: target.token.clone() };
+    let uri = head.uri.path_and_query().map_or("/", |uri| uri.as_str());
+    let request = host.request(&who, head.method.clone(), uri, body)?;
+    match (head.method, &host.ledger) {
+        (Method::GET, Some(ledger)) if outage::covers(&target.path) && host.cell().is_some() => {
+            read_own(host, ledger, &who, &target, request).await
+        }
+        (Method::GET, _) => query(host, &target, request).await,
+        (Method::PUT, _) if let Some(beat) = Heartbeat::of(&target, request.body())? => {
+            heartbeat(host, beat, &who, request).await
+        }
+        (Method::PUT | Method::DELETE, _) => {
+            let response = write(host, who, &target, request).await;
+            // The next heartbeat must find out whether its check still exists.
+            if target.path.starts_with("agent/") {
+                host.beats.lock().values_mut().for_each(|beat| beat.status = None);
+            }
+            response
+        }
+        // The answer to it would announce a body, which HTTP/2 takes for a fault.
+        (Method::HEAD, _) => {
+            Err(Kind::WrongMethod { allowed: "GET,PUT,DELETE" }.because("method HEAD not allowed"))
+        }
+        _ => host.upstream.send(request, Repeat::Always).await,
     }
-    if let (Some(beat), Method::PUT) = (Heartbeat::of(&target, request.body())?, head.method) {
-        return heartbeat(host, beat, target.token, request).await;
+}
+
+async fn write(
+    host: &Arc<Host>,
+    who: Owner,
+    target: &Target,
+    request: Request<Bytes>,
+) -> Result<Response<Bytes>> {
+    let is_put = request.method() == Method::PUT;
+    if let Some(ledger) = host.ledger.as_ref().filter(|_| is_put)
+        && let Some(value) = Change::of(target, request.body())?
+    {
+        return agreement::change(host, ledger, Owned { owner: who, value }, request).await;
+    }
+    let is_reload = is_put && target.path == "agent/reload";
+    if is_reload && host.cell().is_some_and(|cell| cell.is_open) {
+        return membership::reload(host).await.map(|()| Response::default());
+    }
+    // A session that began before the join would end with it, if the host has rebooted.
+    if host.remembered.lock().is_none() {
+        return Err(unavailable(NO_LEADER));
     }
     if target.path == "agent/leave" {
-        return leave(host, request).await;
+        return membership::leave(host, request).await;
     }
     let is_idempotent =
         ["agent/", "session/renew/", "session/destroy/"].iter().any(|it| target.path.starts_with(it));
     let response =
         host.upstream.send(request, if is_idempotent { Repeat::Always } else { Repeat::IfNotDone }).await?;
-    if target.path == "agent/reload" && response.status().is_success() {
-        host.reload().await?;
-    }
-    // The next heartbeat must find out whether its check still exists.
-    if target.path.starts_with("agent/") {
-        host.accepted.lock().values_mut().for_each(|accepted| accepted.status = None);
+    if is_reload && response.status().is_success() {
+        membership::reload(host).await?;
     }
     Ok(response)
 }
 
+fn blocks(target: &Target) -> bool {
+    target.has("index") || target.has("hash")
+}
+
 /// The holder of a lock trusts it while its query waits. So that fails before the cell can end the sessions of this node.
-async fn query(host: &Host, target: &Target, request: Request<Bytes>) -> Result<Response<Bytes>> {
-    let blocks = target.has("index") || target.has("hash");
-    let repeat = if blocks { Repeat::Waiting(target.wait()?) } else { Repeat::Always };
-    let needs_leader = !target.allows_stale() && !target.path.starts_with("status/");
-    let mut is_present = host.is_present.subscribe();
+async fn query(host: &Host, target: &Target, mut request: Request<Bytes>) -> Result<Response<Bytes>> {
+    let repeat = if blocks(target) { Repeat::Waiting(target.wait()?) } else { Repeat::Always };
+    let mut needs_leader = !target.allows_stale() && !target.path.starts_with("status/");
+    // Consul's cache would answer with what it has.
+    if needs_leader && target.has("cached") && !target.has("consistent") && !host.link.borrow().is_present {
+        *request.uri_mut() = format!("{}&stale", request.uri()).parse().map_err(invalid)?;
+        needs_leader = false;
+    }
     tokio::select! {
         biased;
-        _ = is_present.wait_for(|it| !it), if needs_leader => Err(unavailable("No cluster leader: the agent reaches none")),
-        () = host.stopped(), if blocks => Err(unavailable("the agent is stopping")),
+        () = host.until(|link| !link.is_present), if needs_leader => Err(unavailable(NO_LEADER)),
+        () = host.stopped(), if blocks(target) => Err(unavailable("the agent is stopping")),
         response = host.upstream.send(request, repeat) => response,
     }
 }
 
+/// Reads what is registered on this host.
+async fn read_own(
+    host: &Host,
+    ledger: &Mutex<Ledger>,
+    who: &Owner,
+    target: &Target,
+    request: Request<Bytes>,
+) -> Result<Response<Bytes>> {
+    let own = || outage::read(host, &ledger.lock(), who, target);
+    let impatient = async {
+        sleep(PATIENCE).await;
+        match own() {
+            Ok(answer) if !answer.is_filtered => answer,
+            _ => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        biased;
+        () = host.until(Link::is_cut_off) => {}
+        answered = query(host, target, request) => if answered.is_ok() { return answered },
+        answer = impatient, if !blocks(target) => return Ok(answer.response()),
+    }
+    let mut link = host.link.subscribe();
+    if blocks(target) && target.text("hash") == own()?.hash.as_deref() {
+        // Each change of the ledger shows here, and so does the end of the outage.
+        let _ = timeout(target.wait()?, link.changed()).await;
+    }
+    own().map(Answer::response)
+}
+
 async fn heartbeat(
     host: &Host,
-    Heartbeat { id, status, .. }: Heartbeat,
+    beat: Heartbeat,
+    who: &Owner,
+    request: Request<Bytes>,
+) -> Result<Response<Bytes>> {
+    let take = || {
+        host.ledger
+            .as_ref()
+            .is_some_and(|ledger| outage::heartbeat(host, &mut ledger.lock(), who, &beat).is_ok())
+    };
+    if let Some(ledger) =
+        host.ledger.as_ref().filter(|_| host.link.borrow().is_cut_off() && host.cell().is_some())
+    {
+        return outage::heartbeat(host, &mut ledger.lock(), who, &beat).map(|()| Response::default());
+    }
+    let impatient = async {
+        sleep(PATIENCE).await;
+        if !take() {
+            std::future::pending::<()>().await;
+        }
+    };
+    tokio::select! {
+        answered = pass_on(host, &beat, host.token_of(who), request) => {
+            answered.or_else(|problem| if take() { Ok(Response::default()) } else { Err(problem) })
+        }
+        () = impatient => Ok(Response::default()),
+    }
+}
+
+/// Renews a check, and tells the cell if that changes anything.
+async fn pass_on(
+    host: &Host,
+    Heartbeat { id, status, .. }: &Heartbeat,
     token: Option<String>,
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>> {
-    let ids = std::slice::from_ref(&id);
+    let ids = std::slice::from_ref(id);
     // Only the cell can tell whether a token is good.
     let last =
-        host.accepted.lock().get(&id).filter(|last| last.token == token).map(|last| (last.status, last.at));
+        host.beats.lock().get(id).filter(|last| last.token == token).map(|last| (last.status, last.at));
     if let Some((last, at)) = last {
         host.keeper.renew(ids).await;
-        let is_due = at.elapsed() >= TOKEN_TRUST && *host.is_present.borrow();
-        if [last, host.keeper.status(&id)] == [Some(status); 2] && !is_due {
+        let is_due = at.elapsed() >= TOKEN_TRUST && host.link.borrow().is_present;
+        if [last, host.keeper.status(id)] == [Some(*status); 2] && !is_due {
             return Ok(Response::default());
         }
     }
+    // The cell may get this heartbeat even if its answer is not awaited.
+    host.beats.lock().entry(id.clone()).and_modify(|last| last.status = None);
     let response = host.upstream.send(request, Repeat::Always).await;
     let code = response.as_ref().ok().map(Response::status);
     if code == Some(StatusCode::OK) {
-        host.accepted.lock().insert(id.clone(), Accepted { token, status: Some(status), at: Instant::now() });
+        host.beats.lock().insert(id.clone(), Beat { token, status: Some(*status), at: Instant::now() });
     } else if code.is_some() && last.is_some() {
-        host.accepted.lock().remove(&id);
+        host.beats.lock().remove(id);
     }
     if code.is_none_or(|code| code == StatusCode::OK) {
         host.keeper.renew(ids).await;
     }
     response
-}
-
-async fn leave(host: &Arc<Host>, request: Request<Bytes>) -> Result<Response<Bytes>> {
-    let host = Arc::clone(host);
-    // A task, so that it is completed even if its caller goes away.
-    let leaving = tokio::spawn(async move {
-        // The agent would otherwise register its node again.
-        host.is_leaving.send_replace(true);
-        let response = host.upstream.send(request, Repeat::Always).await;
-        match response.as_ref().is_ok_and(|response| response.status().is_success()) {
-            true => host.stop.send_replace(true),
-            false => host.is_leaving.send_replace(false),
-        };
-        response
-    });
-    leaving.await.map_err(unavailable)?
 }

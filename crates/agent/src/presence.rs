@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use bramah_client::{Client, Code, Handle, SessionState};
-use bramah_consul::agent_calls::{FINDINGS, HOLDINGS, Holdings, presence_file};
-use bramah_consul::problem::{Kind, Result, invalid, unavailable};
+use bramah_consul::agent_calls::presence_file;
+use bramah_consul::problem::{Kind, Result, unavailable};
 use bramah_consul::records::SERF_HEALTH;
-use bramah_consul::request::{INDEX, WAIT};
-use bytes::Bytes;
-use http::Method;
-use tokio::time::sleep;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 
 use crate::host::Host;
-use crate::upstream::Repeat;
+use crate::{agreement, membership};
 
 /// How often the deadlines of the checks are examined.
 const TICK: Duration = Duration::from_millis(250);
@@ -33,28 +31,50 @@ impl Trouble {
     }
 }
 
-/// Returns only if the cell refuses the node at the start.
-pub(crate) async fn stay_present(host: &Host, client: &Client) -> Result<()> {
+/// Why the agent no longer follows its node.
+enum Ended {
+    /// The cell has lost the node or the agent's file, or lacks something that the host has.
+    Outdated,
+    /// Another host has taken the name.
+    Replaced,
+}
+
+/// Returns only if the cell refuses the node at the start, or has given its name to another host.
+pub(crate) async fn stay_present(host: &Host) -> Result<()> {
+    let client = host.upstream.client.wait().await;
     // The file stays open while the next try opens it again.
-    let (held, mut trouble) = (parking_lot::Mutex::new(None::<Handle>), Trouble::default());
+    let held = parking_lot::Mutex::new(None::<Handle>);
+    let joined = Notify::new();
     let registering = async {
+        let mut trouble = Trouble::default();
         loop {
             let _ = host.is_leaving.subscribe().wait_for(|is_leaving| !is_leaving).await;
             let registered = async {
+                if host.remembered.lock().is_none() {
+                    membership::check_datacenter(host).await?;
+                }
                 let handle = hold_file(host, client).await?;
                 let session = handle.session();
                 *held.lock() = Some(handle);
-                host.join().await?;
+                let mut config = host.config.subscribe();
+                membership::join(host).await?;
                 tokio::select! {
-                    result = follow_node(host) => result,
-                    () = until_ended(client, session) => Ok(()),
+                    result = follow_node(host, &joined) => result,
+                    _ = config.changed() => Ok(Ended::Outdated),
+                    () = until_ended(client, session) => Ok(Ended::Outdated),
                 }
             };
             match registered.await {
+                Ok(Ended::Replaced) => {
+                    return Err(Kind::Refused.because(format_args!(
+                        "an agent with another data folder has taken the name {}; choose another with --node",
+                        host.node
+                    )));
+                }
                 Err(problem) if problem.kind == Kind::Refused && host.remembered.lock().is_none() => {
                     return Err(problem);
                 }
-                result => trouble.note("register the node", result).await,
+                result => trouble.note("register the node", result.map(drop)).await,
             }
         }
     };
@@ -66,13 +86,19 @@ pub(crate) async fn stay_present(host: &Host, client: &Client) -> Result<()> {
             let is_present = host.remembered.lock().is_some()
                 && session.is_some()
                 && session == held.lock().as_ref().map(Handle::session);
-            if host.is_present.send_if_modified(|known| std::mem::replace(known, is_present) != is_present) {
+            if host
+                .link
+                .send_if_modified(|link| std::mem::replace(&mut link.is_present, is_present) != is_present)
+            {
                 match is_present {
                     true => tracing::info!("the agent has a session in the cell"),
-                    false => tracing::warn!("the agent reaches no leader, so only stale queries can succeed"),
+                    false => tracing::warn!("the agent reaches no leader"),
                 }
             }
-            let _ = tokio::time::timeout(TICK, events.next()).await;
+            tokio::select! {
+                Some(_) = events.next() => {}
+                () = joined.notified() => {}
+            }
         }
     };
     tokio::select! {
@@ -87,10 +113,11 @@ async fn hold_file(host: &Host, client: &Client) -> Result<Handle> {
         Code::PermissionDenied | Code::Unauthenticated => Kind::Refused.because(error),
         _ => unavailable(error),
     };
+    let own = host.address.wait().await;
     let opening = client.open(presence_file(&host.node)).read().write().create().parents().ephemeral();
-    let handle = opening.contents(host.address.clone()).await.map_err(failed)?;
+    let handle = opening.contents(own.clone()).await.map_err(failed)?;
     match handle.contents().await.map_err(failed)?.contents {
-        address if address == host.address => Ok(handle),
+        address if address == *own => Ok(handle),
         other => Err(unavailable(format_args!(
             "an agent at {} has the name {}; unless that one has just stopped, choose another with --node",
             String::from_utf8_lossy(&other),
@@ -102,43 +129,43 @@ async fn hold_file(host: &Host, client: &Client) -> Result<Handle> {
 async fn until_ended(client: &Client, session: u64) {
     let mut events = client.session_events();
     while client.session().is_some_and(|it| it.session == session) {
-        let _ = tokio::time::timeout(RETRY_PAUSE, events.next()).await;
+        let _ = timeout(RETRY_PAUSE, events.next()).await;
     }
 }
 
-/// Follows what is registered on the node. Returns when the cell has lost the node or the agent's file.
-async fn follow_node(host: &Host) -> Result<()> {
-    let mut index = String::new();
+/// Follows what is registered on the node, and keeps that as the host has it.
+async fn follow_node(host: &Host, joined: &Notify) -> Result<Ended> {
+    let host_id = host.ledger.as_ref().map(|ledger| ledger.lock().host_id.clone());
+    let (mut found, mut index) = host.holdings("").await?;
+    let history = found.as_ref().map(|holdings| holdings.history);
     loop {
-        let response = host
-            .call(Method::GET, &format!("{HOLDINGS}?index={index}"), Bytes::new(), Repeat::Waiting(WAIT.0))
-            .await?;
-        let holdings: Option<Holdings> = serde_json::from_slice(response.body()).map_err(invalid)?;
-        let history = host.remembered.lock().as_ref().filter(|_| !index.is_empty()).map(|it| it.history);
-        let is_intact = |it: &Holdings| {
-            history.is_none_or(|history| history == it.history)
-                && it.node.checks.get(SERF_HEALTH).is_some_and(|it| it.status.serves())
+        let Some(holdings) = found.filter(|it| Some(it.history) == history) else {
+            return Ok(Ended::Outdated);
         };
-        let Some(holdings) = holdings.filter(is_intact) else { return Ok(()) };
-        *host.remembered.lock() = Some(holdings);
+        if holdings.cell.is_some() && host_id.as_ref().is_some_and(|own| *own != holdings.node.host_id) {
+            return Ok(if holdings.node.host_id.is_empty() { Ended::Outdated } else { Ended::Replaced });
+        }
+        if !holdings.node.checks.get(SERF_HEALTH).is_some_and(|it| it.status.serves()) {
+            return Ok(Ended::Outdated);
+        }
+        *host.remembered.lock() = Some(holdings.clone());
+        joined.notify_one();
         host.keep_checks();
-        index = response
-            .headers()
-            .get(INDEX)
-            .and_then(|index| index.to_str().ok())
-            .ok_or_else(|| invalid("no index"))?
-            .to_owned();
+        agreement::agree(host, &holdings).await?;
+        drop(holdings);
+        (found, index) = tokio::select! {
+            changed = host.holdings(&index) => changed?,
+            () = host.until(|link| link.is_behind) => return Ok(Ended::Outdated),
+        };
     }
 }
 
 pub(crate) async fn report_checks(host: &Host) {
+    // Until then, the keeper does not know what the cell has.
+    host.until(|link| link.is_present).await;
     let mut trouble = Trouble::default();
     loop {
-        trouble
-            .note(
-                "store the results of checks",
-                host.keeper.report(|findings| host.put(FINDINGS, findings)).await,
-            )
-            .await;
+        let stored = host.keeper.report(|findings| agreement::store_findings(host, findings)).await;
+        trouble.note("store the results of checks", stored).await;
     }
 }

@@ -1,67 +1,88 @@
-//! Opens the agent's ports, and runs its parts.
+//! Runs the parts of the agent.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_client::Client;
-use bramah_wire::tls::TlsTransport;
-use bramah_wire::transport::{Tcp, Transport};
-use futures_util::future::LocalBoxFuture;
-use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
-use tokio::task::JoinSet;
+use bramah_consul::problem::Problem;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::{Method, Request, Response};
 use tokio::time::{sleep, timeout};
 
+use crate::entries::Owner;
 use crate::host::{Host, Options};
-use crate::upstream::Upstream;
-use crate::{dns, forward, presence};
+use crate::ports::Ports;
+use crate::{forward, membership, presence, watches};
 
-/// On each port. It is what one connection to a replica carries.
-const MAX_CONNECTIONS: usize = 16_000;
-/// How long a stop waits for the requests under way.
-const STOP_LIMIT: Duration = Duration::from_secs(2);
+/// An agent that starts during an outage serves from its ledger after this time.
+const START_PATIENCE: Duration = Duration::from_secs(2);
+/// A shutdown waits no longer for the cell.
+const LEAVE_LIMIT: Duration = Duration::from_secs(5);
 
+#[derive(Clone)]
 pub struct Agent {
     host: Arc<Host>,
-    client: Client,
-    http: TcpListener,
-    dns: (UdpSocket, TcpListener),
 }
 
 impl Agent {
-    /// Opens the ports. The session of the client shows that the node is alive.
-    pub async fn listen(options: Options, client: Client) -> Result<Agent, String> {
-        let transport: Arc<dyn Transport> = match &options.tls {
-            Some(tls) => Arc::new(
-                TlsTransport::new(Arc::new(Tcp), Some(tls), None).map_err(|error| error.to_string())?,
-            ),
-            None => Arc::new(Tcp),
-        };
-        let cannot = |address, flag, error| {
-            format!("cannot listen on {address}: {error}; stop Consul's agent, or change {flag}")
-        };
-        let http = listen(options.listen).map_err(|error| cannot(options.listen, "--listen", error))?;
-        let both = async {
-            let tcp = listen(options.dns_listen)?;
-            Ok((UdpSocket::bind(tcp.local_addr()?).await?, tcp))
-        };
-        let dns = both.await.map_err(|error| cannot(options.dns_listen, "--dns-listen", error))?;
-        let upstream = Upstream::new(transport, client.clone(), options.replicas.clone());
-        Ok(Agent { host: Arc::new(Host::new(options, upstream)), client, http, dns })
+    pub fn new(options: Options) -> Agent {
+        Agent { host: Arc::new(Host::new(options)) }
     }
 
-    /// The addresses for HTTP and for DNS.
-    pub fn addresses(&self) -> [Option<SocketAddr>; 2] {
-        [&self.http, &self.dns.1].map(|listener| listener.local_addr().ok())
+    /// Lets it join the cell with this address. The session of the client shows that the node is alive.
+    pub fn attach(&self, client: Client, address: String) {
+        let _ = self.host.address.set(address);
+        let _ = self.host.upstream.client.set(client);
     }
 
-    /// Completes when the node is registered, and the agent serves.
+    /// The address of the node, or else the one with which it last joined.
+    pub fn address(&self) -> String {
+        let last = || Some(self.host.ledger.as_ref()?.lock().address.clone());
+        self.host.address.get().cloned().or_else(last).unwrap_or_default()
+    }
+
+    /// Completes when the agent serves.
     pub async fn ready(&self) {
-        let _ = self.host.is_present.subscribe().wait_for(|is_present| *is_present).await;
+        tokio::select! {
+            biased;
+            () = self.host.until(|link| !link.is_cut_off()) => {}
+            () = sleep(START_PATIENCE), if self.host.cell().is_some() => {}
+        }
     }
 
-    pub fn reload(&self) -> LocalBoxFuture<'_, Result<(), String>> {
-        Box::pin(async { self.host.reload().await.map_err(|problem| problem.text) })
+    /// Answers a request of Consul's API, as each of its ports does.
+    pub fn answer(&self, request: Request<Bytes>) -> BoxFuture<'_, Response<Bytes>> {
+        Box::pin(async { forward::answer(&self.host, request).await.unwrap_or_else(Problem::response) })
+    }
+
+    pub fn reload(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async { membership::reload(&self.host).await.map_err(|problem| problem.text) })
+    }
+
+    pub fn leaves_on_terminate(&self) -> bool {
+        self.host.config().leaves_on_terminate
+    }
+
+    /// Removes the node from the catalog, with the agent's own rights.
+    pub fn leave(&self) -> BoxFuture<'_, Result<(), String>> {
+        let leaving = async {
+            let request = self.host.request(&Owner::Agent, Method::PUT, "/v1/agent/leave", Bytes::new())?;
+            membership::leave(&self.host, request).await
+        };
+        Box::pin(async {
+            if self.host.remembered.lock().is_none() {
+                return Err("the agent has not joined it".to_owned());
+            }
+            match timeout(LEAVE_LIMIT, leaving)
+                .await
+                .map_err(|_| "it does not answer")?
+                .map_err(|problem| problem.text)?
+            {
+                response if response.status().is_success() => Ok(()),
+                refusal => Err(String::from_utf8_lossy(refusal.body()).into_owned()),
+            }
+        })
     }
 
     pub fn stop(&self) {
@@ -69,61 +90,31 @@ impl Agent {
     }
 
     /// Runs until it is stopped, or has left the cell. Unless it has left, its session stays, so that a restart changes nothing.
-    pub fn run(&self) -> LocalBoxFuture<'_, Result<(), String>> {
+    pub fn run(&self, ports: Ports) -> BoxFuture<'_, Result<(), String>> {
         let host = &self.host;
         Box::pin(async move {
-            let (mut requests, mut queries) = (JoinSet::new(), JoinSet::new());
+            host.read_token().await.map_err(|problem| problem.text)?;
+            host.keep_checks();
             let serving = async {
-                self.ready().await;
-                tokio::join!(
-                    accept(&self.http, &mut requests, |stream| forward::serve(Arc::clone(host), stream)),
-                    accept(&self.dns.1, &mut queries, |stream| dns::serve_tcp(Arc::clone(host), stream)),
-                    dns::serve_udp(host, &self.dns.0),
-                    presence::report_checks(host),
-                )
+                tokio::select! {
+                    () = self.ready() => ports.serve(host).await,
+                    () = host.stopped() => {}
+                }
             };
-            let mut present = Box::pin(presence::stay_present(host, &self.client));
+            let mut present = Box::pin(presence::stay_present(host));
             let result = tokio::select! {
                 result = &mut present => result.map_err(|problem| problem.text),
-                () = host.stopped() => Ok(()),
-                _ = serving => Ok(()),
+                () = serving => Ok(()),
+                () = presence::report_checks(host) => Ok(()),
+                () = watches::run_all(host) => Ok(()),
             };
-            let _ = timeout(STOP_LIMIT, requests.join_all()).await;
+            let Some(client) = host.upstream.client.get() else { return result };
             if result.is_err() || *host.is_leaving.borrow() {
-                self.client.clone().close().await;
+                let _ = timeout(LEAVE_LIMIT, client.clone().close()).await;
             }
             // Dropping these would close the agent's file, and its session.
-            std::mem::forget((present, self.client.clone()));
+            std::mem::forget((present, client.clone()));
             result
         })
-    }
-}
-
-/// With a long queue, because all blocking queries of the host return at once after a restart.
-fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(true)?;
-    socket.set_nodelay(true)?;
-    socket.bind(address)?;
-    socket.listen(4_096)
-}
-
-async fn accept<F: Future<Output = ()> + Send + 'static>(
-    listener: &TcpListener,
-    tasks: &mut JoinSet<()>,
-    serve: impl Fn(TcpStream) -> F,
-) {
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) => drop(tasks.spawn(serve(stream))),
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                sleep(Duration::from_secs(1)).await;
-            }
-        }
-        while tasks.try_join_next().is_some() {}
-        if tasks.len() >= MAX_CONNECTIONS {
-            tasks.join_next().await;
-        }
     }
 }

@@ -5,15 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_client::Client;
+use bramah_consul::agent_calls::PREFIX;
 use bramah_consul::problem::{Kind, MAY_HAVE_BEEN_DONE, Problem, Result, unavailable};
 use bramah_consul::request::KNOWN_LEADER;
-use bramah_wire::transport::{Transport, first_success};
+use bramah_wire::tls::{ConnectSettings, TlsTransport};
+use bramah_wire::transport::{Tcp, Transport, first_success};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, timeout};
 
 /// For how long other replicas are tried after a failure.
@@ -31,7 +34,7 @@ type Connection = Arc<SendRequest<Full<Bytes>>>;
 pub(crate) struct Upstream {
     transport: Arc<dyn Transport>,
     /// It finds members that were added after the start.
-    client: Client,
+    pub(crate) client: SetOnce<Client>,
     current: parking_lot::Mutex<Option<Connection>>,
     /// The next to try comes first. It is locked while a connection is made.
     addresses: tokio::sync::Mutex<Vec<String>>,
@@ -49,10 +52,25 @@ pub(crate) enum Repeat {
     Waiting(Duration),
 }
 
+/// How an agent on a real host reaches the replicas.
+pub fn transport(tls: Option<&ConnectSettings>) -> std::result::Result<Arc<dyn Transport>, String> {
+    match tls {
+        Some(_) => {
+            Ok(Arc::new(TlsTransport::new(Arc::new(Tcp), tls, None).map_err(|error| error.to_string())?))
+        }
+        None => Ok(Arc::new(Tcp)),
+    }
+}
+
 impl Upstream {
-    pub(crate) fn new(transport: Arc<dyn Transport>, client: Client, mut addresses: Vec<String>) -> Upstream {
+    pub(crate) fn new(transport: Arc<dyn Transport>, mut addresses: Vec<String>) -> Upstream {
         rand::seq::SliceRandom::shuffle(&mut addresses[..], &mut rand::rng());
-        Upstream { transport, client, current: Default::default(), addresses: addresses.into() }
+        Upstream {
+            transport,
+            client: SetOnce::new(),
+            current: Default::default(),
+            addresses: addresses.into(),
+        }
     }
 
     pub(crate) async fn send(&self, request: Request<Bytes>, repeat: Repeat) -> Result<Response<Bytes>> {
@@ -116,6 +134,11 @@ impl Upstream {
                 None if head.headers.get(CONTENT_TYPE).is_some_and(|it| it == "application/problem+json") => {
                     Err(unavailable("a replica has no API for agents; upgrade all replicas"))
                 }
+                None if head.status == StatusCode::NOT_IMPLEMENTED
+                    && request.uri().path()["/v1/".len()..].starts_with(PREFIX) =>
+                {
+                    Err(unavailable("a replica is older than this agent; upgrade all replicas"))
+                }
                 None => Ok(Response::from_parts(head, body)),
             }
         };
@@ -134,8 +157,12 @@ impl Upstream {
         if let Some(current) = self.current.lock().clone().filter(|current| !current.is_closed()) {
             return Ok(current);
         }
-        let learned =
-            self.client.session().map(|session| session.address).filter(|it| !addresses.contains(it));
+        let learned = self
+            .client
+            .get()
+            .and_then(Client::session)
+            .map(|session| session.address)
+            .filter(|it| !addresses.contains(it));
         addresses.extend(learned);
         let mut attempts = Vec::new();
         for (place, address) in addresses.iter().cloned().enumerate() {

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::problem::Result;
 use crate::records::{Node, Service};
 use crate::registrations::LoneCheck;
+use crate::request::Target;
+use crate::small_map::SmallMap;
 
 /// The name of the agent's node. This header tells a request of Consul's API from one of Bramah's own.
 pub const NODE: &str = "bramah-consul-node";
@@ -23,8 +26,55 @@ pub const JOIN: &str = "bramah/join";
 pub const HOLDINGS: &str = "bramah/holdings";
 /// Takes [`Findings`](crate::keeper::Findings).
 pub const FINDINGS: &str = "bramah/findings";
-/// Takes a DNS query, and returns the answer. The parameter `tcp` allows a long one.
+/// Takes a [`Change`](crate::changes::Change), which it makes with the rights of its caller.
+pub const CHANGE: &str = "bramah/change";
+/// Takes a list of removals, for which the right to the node is enough.
+pub const PRUNE: &str = "bramah/prune";
+/// Takes a DNS query, and returns the answer. The parameters are a [`DnsPolicy`], `tcp` for a long answer, and `as-caller` for
+/// the names that the caller may read. Otherwise it has those that everybody may.
 pub const DNS: &str = "bramah/dns";
+
+/// How a host wants its DNS queries answered.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DnsPolicy {
+    pub only_passing: bool,
+    pub node_ttl: u32,
+    /// In seconds, by the name of a service in lower case. A name that ends with `*` is a prefix.
+    pub service_ttls: BTreeMap<String, u32>,
+}
+
+impl DnsPolicy {
+    pub fn parameters(&self) -> String {
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        query.extend_keys_only::<_, &str>(self.only_passing.then_some("only-passing"));
+        query.extend_pairs((self.node_ttl > 0).then(|| ("node-ttl", self.node_ttl.to_string())));
+        query
+            .extend_pairs(self.service_ttls.iter().map(|(name, ttl)| ("ttl", format!("{ttl}:{name}"))))
+            .finish()
+    }
+
+    pub fn of(target: &Target) -> Result<DnsPolicy> {
+        let ttl = |text: &str| {
+            text.split_once(':').and_then(|(ttl, name)| Some((name.to_owned(), ttl.parse().ok()?)))
+        };
+        Ok(DnsPolicy {
+            only_passing: target.has("only-passing"),
+            node_ttl: target.number("node-ttl")?.unwrap_or(0),
+            service_ttls: target.all("ttl").filter_map(ttl).collect(),
+        })
+    }
+
+    /// The TTL of a service, or of a node. The name itself counts before the longest prefix.
+    pub fn ttl(&self, service: Option<&str>) -> u32 {
+        let Some(name) = service else { return self.node_ttl };
+        let prefixes = self
+            .service_ttls
+            .iter()
+            .filter(|it| it.0.strip_suffix('*').is_some_and(|it| name.starts_with(it)));
+        let longest = || prefixes.max_by_key(|(prefix, _)| prefix.len()).map(|(_, ttl)| ttl);
+        self.service_ttls.get(name).or_else(longest).copied().unwrap_or(0)
+    }
+}
 
 /// The ephemeral file that shows that the agent of a node runs. It contains the address of the node.
 pub fn presence_file(node: &str) -> String {
@@ -36,11 +86,15 @@ pub fn presence_file(node: &str) -> String {
 #[serde(default)]
 pub struct Join {
     pub address: String,
-    pub meta: BTreeMap<String, String>,
+    pub meta: SmallMap<String>,
     pub services: Vec<Service>,
     pub checks: Vec<LoneCheck>,
-    /// It counts only if the cell has lost the node, or has been restored.
+    /// It counts only if the cell has lost the node, or has been restored. A host with an id restores its entries itself.
     pub remembered: Option<Holdings>,
+    /// It is empty if the agent has no data folder.
+    pub host_id: String,
+    /// Whether the host has booted since it last joined, which has ended all its programs.
+    pub has_rebooted: bool,
 }
 
 /// All that is registered on a node, with the definitions of its checks.
@@ -51,4 +105,16 @@ pub struct Holdings {
     pub history: u64,
     pub node: Node,
     pub services: Vec<Service>,
+    /// Replicas that know no host ids leave it out.
+    pub cell: Option<CellFacts>,
+}
+
+/// What an agent must know of the cell to answer during an outage. Its JSON is a stored format (docs/formats.md).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CellFacts {
+    pub name: String,
+    pub datacenter: String,
+    /// Whether everybody may do everything.
+    pub is_open: bool,
 }

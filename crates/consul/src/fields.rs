@@ -39,6 +39,10 @@ impl<'a> Fields<'a> {
         }
     }
 
+    pub fn whole(self) -> &'a Value {
+        self.0
+    }
+
     pub fn names(self) -> impl Iterator<Item = &'a str> {
         self.0.as_object().into_iter().flat_map(|object| object.keys().map(String::as_str))
     }

@@ -50,6 +50,8 @@ struct Kept {
     /// When its output was last written, if it has any.
     written: Option<Instant>,
     renewed: Instant,
+    /// The last heartbeat, if the cell has not seen it.
+    unstored: Option<Observed>,
     is_reported: bool,
     probed: Arc<Mutex<Option<Observed>>>,
     _probing: Option<AbortOnDropHandle<()>>,
@@ -61,17 +63,40 @@ impl Keeper {
     }
 
     /// Takes all checks of the node, as they are stored now.
-    pub fn keep<'a>(&self, stored: impl Iterator<Item = (&'a String, &'a Check)>) {
+    pub fn keep(&self, stored: &BTreeMap<String, Check>) {
+        self.checks.lock().retain(|id, _| stored.contains_key(id));
+        stored.iter().for_each(|(id, check)| self.keep_one(id, Some(check)));
+    }
+
+    /// Takes one check as it is stored now, or `None` if it is gone.
+    pub fn keep_one(&self, id: &str, stored: Option<&Check>) {
         let mut checks = self.checks.lock();
-        let mut before = std::mem::take(&mut *checks);
-        for (id, check) in stored {
-            let Some(definition) = check.definition.as_deref() else { continue };
-            let unchanged = before.remove_entry(id).filter(|(_, kept)| kept.definition == *definition);
-            let (id, mut kept) =
-                unchanged.unwrap_or_else(|| (id.clone(), Kept::new(check, definition, &self.reach)));
-            kept.note_stored(check.status, &check.output);
-            checks.insert(id, kept);
+        let before = checks.remove(id);
+        let Some((check, definition)) = stored.and_then(|it| Some((it, it.definition.as_deref()?))) else {
+            return;
+        };
+        let unchanged = before.filter(|kept| kept.definition == *definition);
+        let mut kept = unchanged.unwrap_or_else(|| Kept::new(check, definition, &self.reach));
+        kept.note_stored(check.status, &check.output);
+        checks.insert(id.to_owned(), kept);
+    }
+
+    /// Takes a heartbeat that cannot reach the cell now. The next report has its status, unless it has expired by then.
+    pub fn observe(&self, id: &str, observed: Observed) {
+        if let Some(kept) = self.checks.lock().get_mut(id) {
+            kept.renewed = Instant::now();
+            kept.unstored = Some(observed);
         }
+    }
+
+    /// The result of a check as it would be stored if the cell could be reached.
+    pub fn latest(&self, id: &str) -> Option<Observed> {
+        let checks = self.checks.lock();
+        let kept = checks.get(id)?;
+        Some(match kept.finding(Instant::now()) {
+            Some(Finding::Result(status, output)) => (status, output),
+            _ => kept.stored.clone(),
+        })
     }
 
     /// Starts the TTLs of some checks again. When this returns, no report of their expiry is under way.
@@ -80,6 +105,7 @@ impl Keeper {
         for id in ids {
             if let Some(kept) = self.checks.lock().get_mut(id) {
                 kept.renewed = Instant::now();
+                kept.unstored = None;
                 is_reported |= kept.is_reported;
             }
         }
@@ -156,6 +182,7 @@ impl Kept {
             since: now,
             written: (!check.output.is_empty()).then_some(now),
             renewed: now,
+            unstored: None,
             is_reported: false,
             probed,
             _probing,
@@ -167,6 +194,10 @@ impl Kept {
             self.since = Instant::now();
         }
         output.clone_into(&mut self.stored.1);
+        self.unstored.take_if(|(unstored, _)| *unstored == status);
+        if !output.is_empty() {
+            self.written.get_or_insert_with(Instant::now);
+        }
     }
 
     fn finding(&self, now: Instant) -> Option<Finding> {
@@ -176,6 +207,11 @@ impl Kept {
             && (probed.0 != *status || self.written.is_none_or(|written| now - written >= OUTPUT_EVERY))
         {
             return Some(Finding::Result(probed.0, probed.1.clone()));
+        }
+        if let Some((beat, note)) =
+            self.unstored.clone().filter(|it| it.0 != *status && now - self.renewed <= *interval)
+        {
+            return Some(Finding::Result(beat, note));
         }
         if *status == Health::Critical {
             return deregister_after
@@ -240,7 +276,7 @@ mod tests {
         let (interval, deregister_after) = (Duration::from_secs(10), Some(Duration::from_secs(1)));
         let definition = Some(Box::new(Definition { interval, deregister_after, ..Definition::default() }));
         let keeper = Keeper::new(Reach::Anywhere);
-        keeper.keep([(&"a".to_owned(), &Check { definition, ..Check::default() })].into_iter());
+        keeper.keep_one("a", Some(&Check { definition, ..Check::default() }));
         keeper
     }
 
@@ -271,6 +307,16 @@ mod tests {
             keeper.status("a")
         };
         assert_eq!(tokio::join!(biased; keeper.report(slowly), heartbeat).1, Some(Health::Critical));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_heartbeat_during_an_outage_is_reported_unless_it_has_expired() {
+        let keeper = keeper();
+        keeper.observe("a", (Health::Warning, "slow".into()));
+        assert_eq!(found_after(&keeper, 10).await, Some(Finding::Result(Health::Warning, "slow".into())));
+        keeper.observe("a", (Health::Passing, String::new()));
+        sleep(Duration::from_secs(11)).await;
+        assert_eq!(keeper.latest("a").unwrap().0, Health::Critical);
     }
 
     #[test]

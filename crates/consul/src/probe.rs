@@ -14,7 +14,7 @@ use http::header::{ACCEPT, HOST, LOCATION, USER_AGENT};
 use http::{HeaderValue, Request, Uri};
 pub use ipnet::IpNet;
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process_group};
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::{OnceCell, Semaphore};
 use tokio_rustls::TlsConnector;
@@ -93,13 +93,13 @@ impl Reach {
     }
 }
 
-pub(crate) struct Prober {
-    pub(crate) reach: Reach,
-    pub(crate) definition: Definition,
+pub struct Prober {
+    pub reach: Reach,
+    pub definition: Definition,
 }
 
 impl Prober {
-    pub(crate) async fn probe(&self) -> Observed {
+    pub async fn probe(&self) -> Observed {
         let usual =
             if matches!(self.definition.probe, Probe::Script { .. }) { SCRIPT_TIMEOUT } else { TIMEOUT };
         let limit = self.definition.timeout.unwrap_or(usual);
@@ -117,7 +117,7 @@ impl Prober {
     async fn ask(&self, address: &str) -> Result<Observed, ProbeError> {
         match &self.definition.probe {
             Probe::Ttl => Err("a TTL check has no probe".into()),
-            Probe::Script { command } => run(command).await,
+            Probe::Script { command } => run(command, None, &[]).await,
             Probe::Http(http) => self.http(http.clone()).await,
             Probe::Tcp { tls, .. } => {
                 self.connect(address, *tls, b"").await?;
@@ -190,7 +190,7 @@ impl Prober {
                 ),
             };
             if locate(&probe.url)?.0.host() != uri.host() {
-                probe.headers.clear();
+                probe.headers = Default::default();
             }
             if response.status().as_u16() < 307 {
                 (probe.method, probe.body) = ("GET".to_owned(), String::new());
@@ -203,7 +203,7 @@ impl Prober {
 fn request(probe: &HttpProbe, uri: &Uri) -> Result<Request<Bytes>, ProbeError> {
     let target = uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()));
     let mut request = Request::builder().method(&*probe.method).uri(target);
-    for (name, values) in &probe.headers {
+    for (name, values) in probe.headers.iter() {
         request = values.iter().fold(request, |request, value| request.header(name, value));
     }
     let mut request = request.body(Bytes::from(probe.body.clone()))?;
@@ -229,20 +229,34 @@ impl Drop for Unfinished {
     }
 }
 
-async fn run(command: &[String]) -> Result<Observed, ProbeError> {
+/// Runs a program with some input and further variables. Its exit code gives the status.
+pub async fn run(
+    command: &[String],
+    input: Option<&[u8]>,
+    variables: &[(&str, &str)],
+) -> Result<Observed, ProbeError> {
     let (program, arguments) = command.split_first().ok_or("it is not in the agent's configuration files")?;
     let mut command = tokio::process::Command::new(program);
     command
         .args(arguments)
         .process_group(0)
-        .stdin(Stdio::null())
+        .envs(variables.iter().copied())
+        .stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() })
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     command.env_remove("NOTIFY_SOCKET");
     let mut child = command.spawn()?;
     let mut unfinished = Unfinished(child.id().and_then(|id| Pid::from_raw(id as i32)));
-    let (output, errors) =
-        tokio::try_join!(beginning_of(child.stdout.take()), beginning_of(child.stderr.take()))?;
+    let pipe = child.stdin.take();
+    let writing = async {
+        if let Some((mut pipe, input)) = pipe.zip(input) {
+            // A program need not read its input.
+            let _ = pipe.write_all(input).await;
+        }
+        Ok(())
+    };
+    let ((), output, errors) =
+        tokio::try_join!(writing, beginning_of(child.stdout.take()), beginning_of(child.stderr.take()))?;
     let health = match child.wait().await?.code() {
         Some(0) => Health::Passing,
         Some(1) => Health::Warning,
@@ -263,7 +277,6 @@ async fn beginning_of(pipe: Option<impl AsyncRead + Unpin>) -> std::io::Result<S
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
 
     use super::*;

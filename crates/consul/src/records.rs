@@ -1,11 +1,13 @@
 //! What is registered. The JSON of these types is a stored format (docs/formats.md).
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
 pub use bramah_wire::registry::Health;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::small_map::SmallMap;
 
 /// The check that says whether the agent of a node runs.
 pub const SERF_HEALTH: &str = "serfHealth";
@@ -21,14 +23,33 @@ pub struct Node {
     pub id: String,
     pub name: String,
     pub address: String,
-    pub tagged_addresses: BTreeMap<String, String>,
-    pub meta: BTreeMap<String, String>,
+    pub tagged_addresses: SmallMap<String>,
+    pub meta: SmallMap<String>,
     /// Whether it belongs to a `bramah agent`.
     pub has_agent: bool,
+    /// The id in the data folder of its agent, if that has one. A host with another id inherits nothing.
+    #[serde(skip_serializing_if = "is_default")]
+    pub host_id: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub locality: Option<Box<Locality>>,
     pub checks: Checks,
 }
 
 impl Node {
+    /// Makes it the node of an agent that runs, or of the cell. Its id follows from its name.
+    pub fn settle(&mut self, name: &str, address: &str) {
+        let half = |seed| twox_hash::XxHash3_64::oneshot_with_seed(seed, name.as_bytes());
+        let id = format!("{:016x}{:016x}", half(1), half(2));
+        self.id = [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-");
+        self.name = name.to_owned();
+        self.address = address.to_owned();
+        let family = if matches!(address.parse(), Ok(IpAddr::V6(_))) { "_ipv6" } else { "_ipv4" };
+        let tags =
+            ["lan", "wan"].into_iter().flat_map(|network| [network.to_owned(), format!("{network}{family}")]);
+        self.tagged_addresses = tags.map(|tag| (tag, address.to_owned())).collect();
+        self.checks.insert(SERF_HEALTH.to_owned(), Check::of_agent(true));
+    }
+
     /// Whether its agent runs, if it has one.
     pub fn is_alive(&self) -> bool {
         self.checks.get(SERF_HEALTH).is_none_or(|check| check.status.serves())
@@ -50,15 +71,30 @@ pub struct Service {
     #[serde(skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
-    pub meta: BTreeMap<String, String>,
+    pub meta: SmallMap<String>,
     #[serde(skip_serializing_if = "is_default")]
-    pub tagged_addresses: BTreeMap<String, (String, u16)>,
+    pub tagged_addresses: SmallMap<(String, u16)>,
     #[serde(skip_serializing_if = "is_default")]
     pub enable_tag_override: bool,
     /// Whether it comes from a configuration file of the agent, and ends with that.
     #[serde(skip_serializing_if = "is_default")]
     pub is_from_file: bool,
+    /// Whether it was registered through the agent of its node, and so ends when the host no longer knows it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_of_host: bool,
+    /// Whether it says that it speaks the protocol of Consul's mesh itself. That has no effect here.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_connect_native: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub locality: Option<Box<Locality>>,
     pub checks: Checks,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Locality {
+    pub region: String,
+    pub zone: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +116,7 @@ impl Weights {
 }
 
 /// By their ids, which are unique on a node.
-pub type Checks = BTreeMap<String, Check>;
+pub type Checks = SmallMap<Check>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -98,6 +134,9 @@ pub struct Check {
     /// Without one, whoever registers the check also sets its status.
     #[serde(skip_serializing_if = "is_default")]
     pub definition: Option<Box<Definition>>,
+    /// The `Definition` of an external check, for the monitor that runs it. Whoever may read the check sees it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub external: Option<Box<Value>>,
 }
 
 /// How the keeper of the node finds the status of a check.
@@ -146,7 +185,7 @@ pub enum Probe {
 pub struct HttpProbe {
     pub url: String,
     pub method: String,
-    pub headers: BTreeMap<String, Vec<String>>,
+    pub headers: SmallMap<Vec<String>>,
     pub body: String,
     pub follows_redirects: bool,
 }

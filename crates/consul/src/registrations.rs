@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use serde_json::{Map, Value};
+
 use crate::fields::{self, Fields};
-use crate::probe;
-use crate::problem::{Result, invalid, unsupported};
-use crate::records::{Check, Definition, Health, HttpProbe, Probe, Service, Weights};
+use crate::problem::{Problem, Result, invalid, unsupported};
+use crate::records::{Check, Definition, Health, HttpProbe, Locality, Probe, Service, Weights};
 use crate::request::Target;
+use crate::small_map::SmallMap;
+use crate::{duration, probe};
 
 /// A check that is registered by itself.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -21,15 +24,26 @@ pub struct LoneCheck {
 /// A service with its checks, as an agent takes it from a request or from a file.
 pub fn agent_service(fields: Fields<'_>, is_from_file: bool) -> Result<Service> {
     let mut service = Service { is_from_file, ..service(fields, "Name")? };
+    if service.is_connect_native {
+        return Err(unsupported("the service mesh"));
+    }
+    if service.weights.passing == 0 {
+        if !is_from_file {
+            return Err(invalid("Invalid Weights: Passing must be greater than 0"));
+        }
+        service.weights.passing = 1;
+    }
     if let Ok(address) = service.address.parse::<IpAddr>() {
         for network in ["lan", "wan"] {
             let tag = format!("{network}_ipv{}", if address.is_ipv4() { 4 } else { 6 });
-            service.tagged_addresses.entry(tag).or_insert_with(|| (service.address.clone(), service.port));
+            if !service.tagged_addresses.contains_key(&tag) {
+                service.tagged_addresses.insert(tag, (service.address.clone(), service.port));
+            }
         }
     }
     let checks = fields.objects(["Check", "Checks"])?;
     for (number, fields) in (1..).zip(&checks) {
-        let mut check = Check { is_from_file, ..defined_check(*fields)? };
+        let mut check = defined_check(*fields, is_from_file)?;
         if check.name.is_empty() {
             check.name = format!("Service '{}' check", service.name);
         }
@@ -43,11 +57,23 @@ pub fn agent_service(fields: Fields<'_>, is_from_file: bool) -> Result<Service> 
     Ok(service)
 }
 
+/// A service without checks, as the catalog takes it.
+pub fn catalog_service(fields: Fields<'_>) -> Result<Service> {
+    let mut service = service(fields, "Service")?;
+    // Go's client sends zeros unless the program has set weights.
+    if service.weights == (Weights { passing: 0, warning: 0 }) {
+        service.weights = Weights::default();
+    }
+    service.weights.passing = service.weights.passing.max(1);
+    Ok(service)
+}
+
 /// A service without checks, whose name is in the field `name`.
-pub fn service(fields: Fields<'_>, name: &str) -> Result<Service> {
+fn service(fields: Fields<'_>, name: &str) -> Result<Service> {
     refuse_tenants(fields)?;
-    let has_sidecar = fields.object("Connect")?.value("SidecarService").is_some();
-    if has_sidecar || fields.has("Connect") || !matches!(&*fields.get::<String>("Kind")?, "" | "typical") {
+    let connect = fields.object("Connect")?;
+    if connect.value("SidecarService").is_some() || !matches!(&*fields.get::<String>("Kind")?, "" | "typical")
+    {
         return Err(unsupported("the service mesh"));
     }
     if fields.has("Ports") {
@@ -76,6 +102,8 @@ pub fn service(fields: Fields<'_>, name: &str) -> Result<Service> {
             .map(tagged)
             .collect::<Result<_>>()?,
         enable_tag_override: fields.get("EnableTagOverride")?,
+        is_connect_native: connect.get("Native")?,
+        locality: locality(fields)?,
         ..Service::default()
     };
     match () {
@@ -83,9 +111,14 @@ pub fn service(fields: Fields<'_>, name: &str) -> Result<Service> {
         () if matches!(&*service.address, "0.0.0.0" | "::" | "[::]") => {
             Err(invalid("Invalid service address"))
         }
-        () if service.weights.passing == 0 => Err(invalid("Invalid Weights: Passing must be greater than 0")),
         () => Ok(service),
     }
+}
+
+pub fn locality(fields: Fields<'_>) -> Result<Option<Box<Locality>>> {
+    let place = fields.object("Locality")?;
+    let locality = Locality { region: place.get("Region")?, zone: place.get("Zone")? };
+    Ok(fields.has("Locality").then(|| Box::new(locality)))
 }
 
 pub fn refuse_tenants(fields: Fields<'_>) -> Result<()> {
@@ -97,7 +130,7 @@ pub fn refuse_tenants(fields: Fields<'_>) -> Result<()> {
     Ok(())
 }
 
-pub fn meta(fields: Fields<'_>, name: &str) -> Result<BTreeMap<String, String>> {
+pub fn meta(fields: Fields<'_>, name: &str) -> Result<SmallMap<String>> {
     let meta = fields.texts(name)?;
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     match meta.iter().find(|(key, value)| {
@@ -107,18 +140,40 @@ pub fn meta(fields: Fields<'_>, name: &str) -> Result<BTreeMap<String, String>> 
             "Invalid {name} {key:?}: a key has 1 to 128 letters, digits, - and _, and a value at most 512 bytes"
         ))),
         None if meta.len() > 64 => Err(invalid(format_args!("Invalid {name}: it has more than 64 pairs"))),
-        None => Ok(meta),
+        None => Ok(meta.into()),
     }
 }
 
-/// A check as an agent takes it.
-pub fn agent_check(fields: Fields<'_>) -> Result<LoneCheck> {
-    lone(fields, defined_check(fields)?)
+/// A check as an agent takes it from a request or from a file.
+pub fn agent_check(fields: Fields<'_>, is_from_file: bool) -> Result<LoneCheck> {
+    lone(fields, defined_check(fields, is_from_file)?)
 }
 
-/// A check that nobody runs.
+/// A check that nobody here runs.
 pub fn catalog_check(fields: Fields<'_>) -> Result<LoneCheck> {
-    lone(fields, Check { output: fields.get("Output")?, ..check(fields)? })
+    let external = external_definition(fields.object("Definition")?)?;
+    lone(fields, Check { output: fields.get("Output")?, external, ..check(fields, false)? })
+}
+
+/// The fields that are set, under the names and in the forms with which Consul returns them.
+fn external_definition(fields: Fields<'_>) -> Result<Option<Box<Value>>> {
+    let mut shown = Map::new();
+    let mut show = |name: &str, value: Value| {
+        if fields.has(name) {
+            shown.insert(name.to_owned(), value);
+        }
+    };
+    for name in ["HTTP", "Method", "Body", "TLSServerName", "TCP", "UDP", "GRPC", "OSService"] {
+        show(name, fields.get::<String>(name)?.into());
+    }
+    for name in ["TLSSkipVerify", "TCPUseTLS", "GRPCUseTLS"] {
+        show(name, fields.get::<bool>(name)?.into());
+    }
+    show("Header", fields.get::<BTreeMap<String, Vec<String>>>("Header")?.into_iter().collect());
+    for name in ["Interval", "Timeout", "DeregisterCriticalServiceAfter"] {
+        shown.extend(fields.duration(name)?.map(|it| (name.to_owned(), duration::format(it).into())));
+    }
+    Ok((!shown.is_empty()).then(|| Box::new(shown.into())))
 }
 
 fn lone(fields: Fields<'_>, check: Check) -> Result<LoneCheck> {
@@ -134,16 +189,35 @@ pub fn status(text: &str) -> Option<Health> {
     [Health::Passing, Health::Warning, Health::Critical].into_iter().find(|health| health.name() == text)
 }
 
-fn check(fields: Fields<'_>) -> Result<Check> {
+fn check(fields: Fields<'_>, is_from_file: bool) -> Result<Check> {
     let status = match &*fields.get::<String>("Status")? {
         "" => Health::Critical,
+        // GitLab's files say `failing`.
+        text if is_from_file => status(text).unwrap_or(Health::Critical),
         text => status(text).ok_or_else(|| invalid("Bad check status: use passing, warning or critical"))?,
     };
-    Ok(Check { name: fields.get("Name")?, status, notes: fields.get("Notes")?, ..Check::default() })
+    Ok(Check {
+        name: fields.get("Name")?,
+        status,
+        notes: fields.get("Notes")?,
+        is_from_file,
+        ..Check::default()
+    })
 }
 
-fn defined_check(fields: Fields<'_>) -> Result<Check> {
-    let probe = probe_of(fields)?;
+/// In a file, a check that Consul accepts and Bramah cannot run stays critical, and its output says why.
+fn defined_check(fields: Fields<'_>, is_from_file: bool) -> Result<Check> {
+    let check = check(fields, is_from_file)?;
+    let runnable = probe_of(fields).and_then(|probe| {
+        probe::address_of(&probe).map_err(|why| invalid(format_args!("Invalid check: {why}")))?;
+        Ok(probe)
+    });
+    let probe = match runnable {
+        Err(Problem { text, .. }) if is_from_file => {
+            return Ok(Check { status: Health::Critical, output: text, ..check });
+        }
+        runnable => runnable?,
+    };
     let interval = match (probe == Probe::Ttl, fields.duration("TTL")?, fields.duration("Interval")?) {
         (_, Some(_), Some(_)) => Err("Interval and TTL cannot both be specified"),
         (true, ttl, _) => ttl.ok_or("TTL must be > 0 for TTL checks"),
@@ -164,8 +238,7 @@ fn defined_check(fields: Fields<'_>) -> Result<Check> {
         caller: None,
         probe,
     };
-    probe::address_of(&definition.probe).map_err(|why| invalid(format_args!("Invalid check: {why}")))?;
-    Ok(Check { definition: Some(Box::new(definition)), ..check(fields)? })
+    Ok(Check { definition: Some(Box::new(definition)), ..check })
 }
 
 fn probe_of(fields: Fields<'_>) -> Result<Probe> {

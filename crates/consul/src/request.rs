@@ -53,10 +53,17 @@ pub async fn read_body(
     Ok(whole.into())
 }
 
+/// Load balancers and start scripts ask for `/` to see whether the API is up.
+pub fn greeting(head: &Parts) -> Option<&'static str> {
+    (head.uri.path() == "/" && head.method.is_safe()).then_some("Consul Agent")
+}
+
 /// It has no `Debug`, so that the token cannot reach a log.
 pub struct Target {
     /// What follows `/v1/`, decoded.
     pub path: String,
+    /// Whether the path has two slashes in a row. Those that are percent-encoded are meant as they are.
+    pub has_doubled_slash: bool,
     pub parameters: Vec<(String, String)>,
     pub token: Option<String>,
 }
@@ -72,7 +79,8 @@ impl Target {
         let path = path.decode_utf8().map_err(|_| invalid("the path is not UTF-8"))?.into_owned();
         let parameters =
             form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
-        let mut target = Target { path, parameters, token: None };
+        let mut target =
+            Target { path, has_doubled_slash: head.uri.path().contains("//"), parameters, token: None };
         let header = |name| head.headers.get(name)?.to_str().ok().filter(|value| !value.is_empty());
         let bearer = || {
             header(AUTHORIZATION.as_str())?.split_once(' ').filter(|it| it.0.eq_ignore_ascii_case("bearer"))

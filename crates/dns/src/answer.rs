@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use rand::rngs::SmallRng;
 
+use crate::consul::Asker;
 use crate::counts::Counts;
 use crate::query::{self, CLASS_ANY, CLASS_IN, HEADER, Query, QueryError, code, flag, kind};
 use crate::table::service::{EncodedService, RECORD_HEAD, RecordRange, Records, Set, TO_TARGET};
@@ -47,7 +48,7 @@ pub enum Reply {
     /// Send this many bytes of the buffer.
     Send(usize),
     /// The query is for another domain. Forward it, or send this many bytes of the buffer, which contain a
-    /// refusal.
+    /// refusal. In the zone `consul`, they contain an answer that ends with a host name of another domain.
     Forward(usize),
     /// Send nothing.
     Nothing,
@@ -80,16 +81,17 @@ impl Responder {
         transport: Transport,
         buffer: &mut [u8],
     ) -> Reply {
-        match query::parse(packet) {
-            Ok(query) => self.answer(table, &query, transport, buffer),
-            Err(error) => {
-                self.counts.malformed += 1;
-                refusal(packet, error, buffer)
-            }
-        }
+        respond_to(Asker::ANYBODY, self, table, packet, transport, buffer)
     }
 
-    fn answer(&mut self, table: &Table, query: &Query<'_>, transport: Transport, buffer: &mut [u8]) -> Reply {
+    fn answer(
+        &mut self,
+        table: &Table,
+        query: &Query<'_>,
+        asker: Asker<'_>,
+        transport: Transport,
+        buffer: &mut [u8],
+    ) -> Reply {
         let mut message = Message::new(query, &table.zone.wire, allowed(query, transport), buffer);
         if query.edns.is_some_and(|edns| edns.version > 0) {
             message.code = code::UNKNOWN_EDNS;
@@ -99,17 +101,25 @@ impl Responder {
         let internet = matches!(query.class, CLASS_IN | CLASS_ANY);
         let of_queries = (kind::FIRST_OF_QUERIES..kind::ANY).contains(&query.kind);
         if let (Some(zone), Lookup::Outside, true) = (&table.zone.consul, &found, internet && !of_queries)
-            && let Some(labels) = query.name.labels_before(crate::consul::ZONE)
+            && query.name.labels_before(crate::consul::ZONE).is_some()
         {
             if let (Transport::Udp, Some(edns)) = (transport, query.edns) {
                 let most = MAX_CONSUL_UDP_BYTES.min(message.buffer.len());
                 message.limit = usize::from(edns.size).clamp(MIN_UDP_BYTES, most) - OPT;
             }
-            match zone.load().as_deref() {
-                Some(names) => self.fill_for_consul(&mut message, table, query, names, labels),
-                None => message.code = code::SERVER_FAILURE,
-            }
-            return Reply::Send(message.finish(query, table));
+            let is_incomplete = match zone.load().as_deref() {
+                Some(names) => self.fill_for_consul(&mut message, table, query, names, asker),
+                None => {
+                    message.code = code::SERVER_FAILURE;
+                    false
+                }
+            };
+            let length = message.finish(query, table);
+            return if is_incomplete && table.zone.forwards {
+                Reply::Forward(length)
+            } else {
+                Reply::Send(length)
+            };
         }
         // Other classes and query-only types, such as zone transfers, are refused and never forwarded.
         if !internet || of_queries || matches!(found, Lookup::Outside) {
@@ -185,6 +195,24 @@ impl Responder {
                 }
                 record += service.record(range).len();
             }
+        }
+    }
+}
+
+/// Like [`Responder::respond`], for one who may get other answers in the zone `consul`.
+pub fn respond_to(
+    asker: Asker<'_>,
+    responder: &mut Responder,
+    table: &Table,
+    packet: &[u8],
+    transport: Transport,
+    buffer: &mut [u8],
+) -> Reply {
+    match query::parse(packet) {
+        Ok(query) => responder.answer(table, &query, asker, transport, buffer),
+        Err(error) => {
+            responder.counts.malformed += 1;
+            refusal(packet, error, buffer)
         }
     }
 }

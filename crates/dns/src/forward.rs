@@ -9,6 +9,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
+use crate::alias::Dangling;
 use crate::answer::{MAX_UDP_BYTES, Transport, allowed};
 use crate::counts::Counters;
 use crate::query::{self, HEADER, Query, code, flag, kind};
@@ -50,35 +51,42 @@ impl Forwarder {
         self.in_flight.clone().try_acquire_owned().ok()
     }
 
-    /// Returns the answer of a resolver to a query for another domain. `refusal` is the answer without
-    /// forwarding.
+    /// Returns the answer of a resolver to a query for another domain. `own` is the answer without
+    /// forwarding: a refusal, or a host name whose address is to be added.
     pub(crate) async fn answer(
         &self,
         _permit: OwnedSemaphorePermit,
         packet: &[u8],
         transport: Transport,
-        refusal: &[u8],
+        own: &[u8],
     ) -> Vec<u8> {
         Counters::one(&self.counters.forwarded);
         if let Ok(query) = query::parse(packet) {
             let room = allowed(&query, transport);
-            let forwarded_query = ForwardedQuery::new(&query, room.min(MAX_UDP_BYTES));
+            let dangling = Dangling::of(own, &query);
+            let question =
+                dangling.as_ref().map_or_else(|| query.question.to_vec(), |it| it.question(query.kind));
+            let forwarded_query = ForwardedQuery::new(&query, &question, room.min(MAX_UDP_BYTES));
             for &resolver in &self.settings.resolvers {
                 let answer = timeout(self.settings.timeout, forwarded_query.by(transport, resolver)).await;
-                if let Ok(Ok(answer)) = answer {
-                    return fitted(answer, &query, room);
+                match (answer, &dangling) {
+                    (Ok(Ok(answer)), Some(dangling)) => return dangling.completed(&answer, query.kind, room),
+                    (Ok(Ok(answer)), None) => return fitted(answer, &query, room),
+                    _ => {}
                 }
             }
         }
-        let mut failure = refusal.to_vec();
+        let mut failure = own.to_vec();
         self.fail(&mut failure);
         failure
     }
 
-    /// Changes a refusal into a server failure.
-    pub(crate) fn fail(&self, refusal: &mut [u8]) {
+    /// Changes a refusal into a server failure. A host name stays, because the client may be able to follow it.
+    pub(crate) fn fail(&self, own: &mut [u8]) {
         Counters::one(&self.counters.forwarding_failed);
-        refusal[3] = refusal[3] & 0xf0 | code::SERVER_FAILURE as u8;
+        if u16::from(own[3] & 0xf) == code::REFUSED {
+            own[3] = own[3] & 0xf0 | code::SERVER_FAILURE as u8;
+        }
     }
 }
 
@@ -97,14 +105,14 @@ fn fitted(mut answer: Vec<u8>, query: &Query<'_>, room: usize) -> Vec<u8> {
 impl ForwardedQuery {
     /// The query has its own id, and none of the client's EDNS options, which apply only between the client
     /// and this server.
-    fn new(query: &Query<'_>, room: usize) -> ForwardedQuery {
+    fn new(query: &Query<'_>, question: &[u8], room: usize) -> ForwardedQuery {
         let id = rand::random::<[u8; 2]>();
         let flags = flag::RECURSION_DESIRED | query.flags & flag::CHECKING_DISABLED;
-        let mut message = Vec::with_capacity(HEADER + query.question.len() + 11);
+        let mut message = Vec::with_capacity(HEADER + question.len() + 11);
         message.extend_from_slice(&id);
         message.extend_from_slice(&flags.to_be_bytes());
         message.extend_from_slice(&[0, 1, 0, 0, 0, 0, 0, u8::from(query.edns.is_some())]);
-        message.extend_from_slice(query.question);
+        message.extend_from_slice(question);
         let question_end = message.len();
         if let Some(edns) = query.edns {
             let dnssec_ok = if edns.dnssec_ok { 0x80 } else { 0 };
@@ -200,7 +208,7 @@ mod tests {
     fn an_answer_that_is_too_large_is_cut() {
         let packet = b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x01a\0\0\x01\0\x01";
         let query = query::parse(packet).unwrap();
-        let forwarded_query = ForwardedQuery::new(&query, 512);
+        let forwarded_query = ForwardedQuery::new(&query, query.question, 512);
         let mut answer = forwarded_query.message.clone();
         answer[2] |= 0x80;
         answer[7] = 40;
@@ -213,7 +221,7 @@ mod tests {
     #[test]
     fn what_answers_another_question_is_not_taken() {
         let query = query::parse(b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x01a\0\0\x01\0\x01").unwrap();
-        let forwarded_query = ForwardedQuery::new(&query, 512);
+        let forwarded_query = ForwardedQuery::new(&query, query.question, 512);
         let mut right = forwarded_query.message.clone();
         right[2] |= 0x80;
         for at in [0, 1, 2, 5, 13, 16] {

@@ -17,7 +17,9 @@ mod zone;
 mod order;
 mod table;
 mod answer;
+mod alias;
 mod forward;
+mod recursion;
 mod udp;
 mod tcp;
 mod server;
@@ -38,7 +40,8 @@ pub mod direct {
 /// What the other crates of Bramah need from this one. **It is unstable:** any release may change or remove any of it.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::answer::MAX_CONSUL_UDP_BYTES;
-    pub use crate::consul::{ConsulNames, ConsulZone, Endpoint, Host};
+    pub use crate::answer::{MAX_CONSUL_UDP_BYTES, respond_to};
+    pub use crate::consul::{Asker, ClosedBy, ConsulNames, ConsulZone, Endpoint, Host};
+    pub use crate::recursion::Recursion;
     pub use crate::server::{consul_table, start_with_consul};
 }

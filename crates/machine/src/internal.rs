@@ -39,7 +39,7 @@ pub use crate::state::{
     LiftFence, NoteMembers, Obstacle, Replacement, Roster, Standby, free_permit, notice_at, notices,
     obstacle, owner_of, room_for_history, roster,
 };
-pub use crate::version::{ACCESS_VERSION, EMBARGO_VERSION, LAPSE_VERSION, SHARING_VERSION};
+pub use crate::version::{ACCESS_VERSION, EMBARGO_VERSION, FLEET_VERSION, LAPSE_VERSION, SHARING_VERSION};
 pub use crate::{caching, mirror, planted};
 
 /// A live move from etcd.

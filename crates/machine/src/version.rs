@@ -27,3 +27,5 @@ pub(crate) const QUEUE_RESERVE_VERSION: u32 = 8;
 /// From this version on, prefixes of keys have quotas, no quota refuses a release or a change of health, and Consul's API cleans
 /// up after itself.
 pub const SHARING_VERSION: u32 = 8;
+/// From this version on, Consul's nodes and wide lists have indexes of their own, and the parsed catalog counts in the capacity.
+pub const FLEET_VERSION: u32 = 8;

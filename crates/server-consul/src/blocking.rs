@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bramah_cell::internal::ConsulMarks;
 use bramah_consul::problem::{Result, invalid, unavailable};
+use bramah_consul::records::Health;
 use bramah_machine::internal::consul::{NODES, Rights, Subject, Table, table};
 use bramah_machine::{Permissions, Right, State};
 use bramah_server_front::admission::{Charge, TURN_LIMIT};
@@ -17,11 +18,11 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use twox_hash::XxHash3_64;
 
-use crate::answer::Answer;
 use crate::call::Call;
 use crate::catalog::Catalog;
 use crate::hub::{Freshness, Shared, Topic};
 use crate::{failures, files};
+use bramah_consul::answer::Answer;
 
 /// A topic with more rows or bytes than this is read on another thread.
 const FEW_ROWS: usize = 32;
@@ -32,7 +33,7 @@ const SHORTEST_WAIT: Duration = Duration::from_millis(500);
 /// What a query is answered from.
 #[derive(Clone, Copy)]
 pub(crate) struct Scene<'a> {
-    pub(crate) call: &'a Call,
+    pub(crate) call: &'a Arc<Call>,
     pub(crate) table: &'a Table,
     pub(crate) catalog: &'a Catalog,
     pub(crate) rights: Rights<'a>,
@@ -54,10 +55,12 @@ impl Scene<'_> {
     fn is_readable(self, topic: &Topic) -> bool {
         let path = match topic {
             _ if !self.rights.state.uses_acls() => return true,
-            Topic::Key(_) | Topic::Sessions | Topic::Catalog => return true,
             Topic::Prefix(prefix) => return self.rights.may(prefix, Right::Read),
             Topic::Part(Subject::Service(name)) => files::directory(name),
-            Topic::Part(Subject::Node(name)) => files::path(NODES, name),
+            Topic::Part(Subject::Node(name) | Subject::Host(name)) => files::path(NODES, name),
+            Topic::Key(_) | Topic::Sessions | Topic::Part(_) | Topic::Status(_) | Topic::Catalog => {
+                return true;
+            }
         };
         self.permissions.read(&path).is_ok()
     }
@@ -70,16 +73,18 @@ impl Scene<'_> {
                 keys.below(prefix).map(|(_, row)| row.revision()).fold(keys.floor, u64::max)
             }
             Topic::Sessions => sessions.changed,
-            Topic::Part(Subject::Service(name)) => self.catalog.index_of(name),
-            Topic::Part(Subject::Node(_)) | Topic::Catalog => self.catalog.stamps.newest(),
+            Topic::Part(subject) => self.catalog.index(subject),
+            Topic::Status(_) | Topic::Catalog => self.catalog.stamps.newest(),
         };
         // Clients take 0 for no index.
         index.max(1)
     }
 
     fn is_small(self, topic: &Topic) -> bool {
-        let (Table { keys, sessions, .. }, Catalog { services, hosts, .. }) = (self.table, self.catalog);
+        let Table { keys, sessions, .. } = self.table;
+        let Catalog { services, hosts, failing, .. } = self.catalog;
         match topic {
+            _ if !self.call.filter.selects_all() => false,
             Topic::Key(key) => keys.get(key).is_none_or(|entry| entry.value.len() <= FEW_BYTES),
             Topic::Prefix(prefix) => keys
                 .below(prefix)
@@ -89,10 +94,14 @@ impl Scene<'_> {
             Topic::Part(Subject::Service(name)) => {
                 services.get(name).is_none_or(|it| it.instances.len() <= FEW_ROWS)
             }
-            Topic::Part(Subject::Node(name)) => {
+            Topic::Part(Subject::Node(name) | Subject::Host(name)) => {
                 hosts.get(name).is_none_or(|it| it.instances.len() <= FEW_ROWS)
             }
-            Topic::Catalog => hosts
+            Topic::Status(Health::Warning | Health::Critical) => failing
+                .iter()
+                .try_fold(FEW_ROWS, |left, name| left.checked_sub(1 + hosts.get(name)?.failing.len()))
+                .is_some(),
+            Topic::Part(_) | Topic::Status(_) | Topic::Catalog => hosts
                 .values()
                 .try_fold(FEW_ROWS, |left, it| left.checked_sub(1 + it.instances.len()))
                 .is_some(),
@@ -250,7 +259,16 @@ impl Call {
             return Ok((answer.clone(), *digest));
         }
         let (at, answer) = self.render(topic, render).await?;
-        let digest = XxHash3_64::oneshot_with_seed(answer.status.as_u16().into(), &answer.body);
+        let seed = match topic {
+            // Clients take this answer as the sign that an instance has changed, although the list may be the same.
+            Topic::Part(Subject::Definitions) if self.consul.catalogs.borrow().has_wider_stamps => {
+                answer.index
+            }
+            _ => None,
+        };
+        let seed = seed.unwrap_or(answer.status.as_u16().into())
+            ^ answer.long_body.as_ref().map_or(0, |it| it.digest);
+        let digest = XxHash3_64::oneshot_with_seed(seed, &answer.body);
         *shared = Some((at, answer.clone(), digest));
         Ok((answer, digest))
     }
@@ -277,7 +295,7 @@ impl Call {
     /// Does long work on another thread.
     pub(crate) async fn long<R: Send + 'static>(
         self: &Arc<Self>,
-        work: impl FnOnce(&Call, &State) -> Result<R> + Send + 'static,
+        work: impl FnOnce(&Arc<Call>, &State) -> Result<R> + Send + 'static,
     ) -> Result<R> {
         let (front, call) = (&self.consul.front, Arc::clone(self));
         let working =
@@ -297,8 +315,8 @@ impl Call {
         }
     }
 
-    fn scene<'a>(
-        &'a self,
+    pub(crate) fn scene<'a>(
+        self: &'a Arc<Self>,
         state: &'a State,
         catalog: &'a Catalog,
         is_filtered: &'a Cell<bool>,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bramah_consul::filter::Filter;
 use bramah_consul::names;
 use bramah_consul::problem::Result;
 use bramah_consul::request::Target;
@@ -23,6 +24,7 @@ pub(crate) struct Call {
     /// Where the key, the name or the id begins in the path.
     pub(crate) name_at: usize,
     pub(crate) body: Bytes,
+    pub(crate) filter: Filter,
     /// The node of the agent through which it came.
     pub(crate) agent: Option<String>,
     /// Who says so. Anybody can send the header of an agent.

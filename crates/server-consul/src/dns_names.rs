@@ -1,22 +1,22 @@
-//! Keeps the DNS zone `consul` current. It has what everybody may read, and never a critical instance.
+//! Keeps the DNS zone `consul` current. It never has a critical instance.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::Cell;
+use bramah_consul::records::Health;
 use bramah_dns::Name;
-use bramah_dns::internal::{ConsulNames, ConsulZone, Endpoint, Host};
-use bramah_machine::Permissions;
+use bramah_dns::internal::{ClosedBy, ConsulNames, ConsulZone, Endpoint, Host};
+use bramah_machine::{AclNames, Path, Permissions, Right};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::catalog::{Catalog, Directory, Instance, unshared};
+use crate::catalog::{self, Catalog, Directory, Instance, OWN_SERVICE};
 use crate::service::host_of;
 
 /// A catalog that changes all the time costs a fifth of a core at most, unless that takes a longer pause than this.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
-/// Programs without an agent find the API under this name.
-const OWN_SERVICE: &str = "consul";
 
 /// `port` is that of Consul's API, if this replica has it.
 pub(crate) async fn follow(
@@ -41,7 +41,12 @@ pub(crate) async fn follow(
         let (zone, own) = (Arc::clone(&zone), port.and_then(|port| own_endpoint(&cell, &datacenter, port)));
         let updating = cell.read_long(move |state| {
             update(&mut names, &before, &catalog, state.permissions_of_everybody());
-            if !catalog.services.contains_key(OWN_SERVICE) {
+            // Programs without an agent find the API under this name.
+            if catalog
+                .services
+                .get(OWN_SERVICE)
+                .is_none_or(|it| it.instances.values().all(|it| it.is_of_cell()))
+            {
                 names.services.insert(OWN_SERVICE.into(), own.into_iter().collect());
             }
             zone.store(Some(Arc::new(names)));
@@ -56,44 +61,87 @@ pub(crate) async fn follow(
 fn own_endpoint(cell: &Cell, datacenter: &str, port: u16) -> Option<Arc<Endpoint>> {
     let (_, member, _) = cell.members().into_iter().find(|(replica, ..)| *replica == cell.replica())?;
     let host = Host::parse(host_of(&member.client_address))?;
-    Some(Arc::new(Endpoint { target: host.name(datacenter)?, host, port, weight: 1, tags: Vec::new() }))
+    Some(Arc::new(Endpoint {
+        id: OWN_SERVICE.into(),
+        target: host.name(datacenter)?,
+        host,
+        port,
+        weight: 1,
+        tags: Vec::new(),
+        is_passing: true,
+        closed_by: ClosedBy::default(),
+    }))
 }
 
 fn update(names: &mut ConsulNames, before: &Catalog, now: &Catalog, everybody: Permissions<'_>) {
-    for (_, host) in unshared(&before.hosts, &now.hosts) {
-        before.shown_node(host, everybody).map(|(node, _)| names.nodes.remove(&*node.name.to_lowercase()));
+    let mut changed = BTreeMap::<Arc<str>, BTreeSet<Path>>::new();
+    for change in now.changes_since(before) {
+        let first = change.before.instances.values().next().map(|it| before.node_of(it).0);
+        if let Some(node) = change.before.node().or(first) {
+            names.nodes.remove(&*node.name.to_lowercase());
+        }
+        names.nodes.extend(node_name(now, &change.after, everybody));
+        for instance in change.instances() {
+            changed.entry(Arc::clone(&instance.directory)).or_default().insert(instance.file.path.clone());
+        }
     }
-    for (node, _) in
-        unshared(&now.hosts, &before.hosts).filter_map(|(_, host)| now.shown_node(host, everybody))
-    {
-        names.nodes.extend(Host::parse(&node.address).map(|host| (node.name.to_lowercase(), host)));
-    }
-    let label = |it: &Directory| {
-        it.instances.values().next().map(|it| it.service.name.to_lowercase()).unwrap_or_default()
-    };
-    for (_, directory) in unshared(&before.services, &now.services) {
-        names.services.remove(&*label(directory));
-    }
-    for (_, directory) in unshared(&now.services, &before.services) {
-        let mut instances =
-            Vec::from_iter(directory.instances.values().filter(|it| now.shows(it, everybody)));
-        instances.sort_by_key(|it| &it.derived.address);
-        let endpoints = instances.into_iter().filter_map(|it| endpoint(now, it, names)).collect();
-        names.services.insert(label(directory).into(), endpoints);
+    let label = |it: &Arc<Directory>| it.instances.values().next().map(|it| it.service.name.to_lowercase());
+    for (name, paths) in changed {
+        let known =
+            before.services.get(&name).and_then(label).and_then(|label| names.services.remove(&*label));
+        let Some(directory) = now.services.get(&name) else { continue };
+        let outdated = BTreeSet::from_iter(
+            paths.iter().map(Path::name).chain((*name == *OWN_SERVICE).then_some(OWN_SERVICE)),
+        );
+        let kept = known.iter().flat_map(|all| all.iter()).filter(|it| !outdated.contains(&*it.id)).cloned();
+        let instances =
+            paths.iter().filter_map(|path| directory.instances.get(path)).filter(|it| !it.is_of_cell());
+        let mut endpoints =
+            Vec::from_iter(kept.chain(instances.filter_map(|it| endpoint(now, it, names, everybody))));
+        endpoints.sort_by_key(|it| if let Host::Address(address) = it.host { Some(address) } else { None });
+        names.services.extend(label(directory).map(|label| (label, endpoints)));
     }
 }
 
-fn endpoint(catalog: &Catalog, instance: &Instance, names: &ConsulNames) -> Option<Arc<Endpoint>> {
-    let (service, (node, _), health) =
-        (&instance.service, catalog.node_of(instance), catalog.health_of(instance));
+fn closed_by<'a>(acls: impl IntoIterator<Item = &'a Arc<AclNames>>, everybody: Permissions<'_>) -> ClosedBy {
+    acls.into_iter().filter(|acl| !everybody.may(acl, Right::Read)).map(|acl| Arc::clone(&acl.read)).collect()
+}
+
+fn node_name(
+    catalog: &Catalog,
+    host: &catalog::Host,
+    everybody: Permissions<'_>,
+) -> Option<(String, (Host, ClosedBy))> {
+    let (node, file) = host
+        .node
+        .as_deref()
+        .map(|(node, file)| (node, file))
+        .or_else(|| catalog.shown_node(host, everybody))?;
+    Some((node.name.to_lowercase(), (Host::parse(&node.address)?, closed_by([&file.acl], everybody))))
+}
+
+fn endpoint(
+    catalog: &Catalog,
+    instance: &Instance,
+    names: &ConsulNames,
+    everybody: Permissions<'_>,
+) -> Option<Arc<Endpoint>> {
+    let Instance { service, file, directory, .. } = instance;
+    let (node, _) = catalog.node_of(instance);
+    let health = Some(catalog.health_of(instance)).filter(|health| health.serves())?;
     let host = Host::parse(if service.address.is_empty() { &node.address } else { &service.address })?;
     let is_of_node = service.address.is_empty()
-        && matches!(names.nodes.get(&*node.name.to_lowercase()), Some(Host::Address(_)));
+        && matches!(names.nodes.get(&*node.name.to_lowercase()), Some((Host::Address(_), closed)) if closed.is_empty());
     let of_node =
         is_of_node.then(|| Name::parse(&format!("{}.node.{}.consul", node.name, names.datacenter)).ok());
-    let target = of_node.flatten().or_else(|| host.name(&names.datacenter))?;
-    let tags = service.tags.iter().map(|tag| tag.to_lowercase()).collect();
-    health.serves().then(|| {
-        Arc::new(Endpoint { host, target, port: service.port, weight: service.weights.at(health), tags })
-    })
+    Some(Arc::new(Endpoint {
+        id: file.path.name().into(),
+        target: of_node.flatten().or_else(|| host.name(&names.datacenter))?,
+        host,
+        port: service.port,
+        weight: service.weights.at(health),
+        tags: service.tags.iter().map(|tag| tag.to_lowercase()).collect(),
+        is_passing: health == Health::Passing,
+        closed_by: closed_by([&file.acl, &catalog.services.get(directory)?.acl], everybody),
+    }))
 }

@@ -1,10 +1,9 @@
 //! Takes a request from the port: identifies and admits its caller, reads its body, and gives the answer its headers.
 
-use std::convert::Infallible;
-
 use bramah_consul::agent_calls;
+use bramah_consul::filter::Filter;
 use bramah_consul::problem::{Kind, Result, invalid};
-use bramah_consul::request::{INDEX, KNOWN_LEADER, MAX_BODY_BYTES, Target, read_body};
+use bramah_consul::request::{MAX_BODY_BYTES, Target, greeting, read_body};
 use bramah_machine::{Principal, State};
 use bramah_server_front::admission::{NoMemory, REQUEST_COPIES};
 use bramah_server_front::connection::{Connection, Entrance};
@@ -13,20 +12,20 @@ use bramah_server_front::metrics::{RequestKind, RequestOutcome};
 use bramah_server_front::protocol::{Flow, Protocol, Response};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, stream};
-use http::header::{CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use futures_util::{FutureExt, StreamExt, stream};
+use http::Request;
+use http::header::CONTENT_LENGTH;
 use http::request::Parts;
-use http::{HeaderName, HeaderValue, Request};
 use http_body::Frame;
 use http_body_util::{Full, StreamBody};
 use tokio::time::Instant;
 use tonic::body::Body;
 
-use crate::answer::{Answer, JSON};
 use crate::call::Call;
 use crate::start::ConsulFront;
 use crate::writer::Caller;
 use crate::{api, failures};
+use bramah_consul::answer::{Answer, Pieces};
 
 /// A body is sent in such pieces, so that one which many clients share is not charged to each of them as a whole.
 const PIECE_BYTES: usize = 16 << 10;
@@ -52,18 +51,19 @@ impl Protocol for Door {
 
     fn serve(&self, request: Request<Body>, connection: Connection) -> BoxFuture<'static, Response> {
         let answering = answer(self.consul.clone(), request, connection);
-        answering
-            .map(|answered| in_pieces(answered.map_or_else(|problem| problem.response(), with_headers)))
-            .boxed()
+        answering.map(|answered| answered.map_or_else(|problem| whole(problem.response()), respond)).boxed()
     }
 
     fn no_memory(&self, was_done: bool) -> Response {
-        in_pieces(Kind::Unavailable { may_have_been_done: was_done }.because(NoMemory).response())
+        whole(Kind::Unavailable { may_have_been_done: was_done }.because(NoMemory).response())
     }
 }
 
 async fn answer(door: ConsulFront, request: Request<Body>, connection: Connection) -> Result<Answer> {
     let (front, (head, body), mut arrived) = (&door.front, request.into_parts(), Instant::now());
+    if let Some(greeting) = greeting(&head) {
+        return Ok(Answer::text(greeting));
+    }
     let target = Target::of(&head)?;
     let (handler, name_at) = api::route(&head.method, &target.path)?;
     let (kind, is_pretty, blocks) =
@@ -95,8 +95,17 @@ async fn answer(door: ConsulFront, request: Request<Body>, connection: Connectio
         let caller = Caller { identity, address: Some(connection.remote) };
         let registers = matches!(handler, api::Handler::Put(RequestKind::Write, _));
         let voucher = (registers && agent.is_some()).then(|| voucher(&door, &head, &connection)).flatten();
-        let call =
-            Call { consul, voucher, caller, target, name_at, body, agent, memory: connection.memory.clone() };
+        let call = Call {
+            consul,
+            voucher,
+            caller,
+            target,
+            name_at,
+            body,
+            agent,
+            filter: Filter::default(),
+            memory: connection.memory.clone(),
+        };
         handler.answer(&head.method, call)?.await
     };
     let answered = answering.await;
@@ -111,7 +120,7 @@ async fn answer(door: ConsulFront, request: Request<Body>, connection: Connectio
         arrived = Instant::now();
     }
     front.observer.requests().count(kind, outcome, arrived.elapsed());
-    answered.map(|answer| if is_pretty { indented(answer) } else { answer })
+    answered.map(|answer| if is_pretty { answer.indented() } else { answer })
 }
 
 fn identify(
@@ -139,57 +148,38 @@ fn voucher(door: &ConsulFront, head: &Parts, connection: &Connection) -> Option<
     identity.ok().map(|identity| identity.principal)
 }
 
-/// Only as much as a person would read.
-fn indented(answer: Answer) -> Answer {
-    let body =
-        Some(&answer.body).filter(|body| answer.media_type == Some(JSON) && body.len() <= MAX_BODY_BYTES);
-    match body.and_then(|body| serde_json::from_slice::<serde_json::Value>(body).ok()) {
-        Some(value) => Answer { body: format!("{value:#}\n").into(), ..answer },
-        None => answer,
+fn respond(mut answer: Answer) -> Response {
+    match answer.long_body.take() {
+        Some(body) => in_pieces(answer.response().into_parts().0, body.length, (body.pieces)()),
+        None => whole(answer.response()),
     }
 }
 
-fn with_headers(
-    Answer { status, media_type, body, index, hash, staleness, is_filtered, cause }: Answer,
-) -> http::Response<Bytes> {
-    let mut response = http::Response::new(body);
-    *response.status_mut() = status;
-    let (headers, text) = (response.headers_mut(), HeaderValue::from_static);
-    headers.extend(media_type.map(|media_type| (CONTENT_TYPE, text(media_type))));
-    if media_type.is_some_and(|media_type| media_type != JSON) {
-        headers
-            .extend([(X_CONTENT_TYPE_OPTIONS, text("nosniff")), (CONTENT_SECURITY_POLICY, text("sandbox"))]);
+fn whole(response: http::Response<Bytes>) -> Response {
+    let (head, body) = response.into_parts();
+    if body.len() <= PIECE_BYTES {
+        return Response::from_parts(head, Body::new(Full::new(body)));
     }
-    if let Some(index) = index {
-        let last_contact_ms = staleness.unwrap_or_default().as_millis() as u64;
-        headers.insert(const { HeaderName::from_static(INDEX) }, index.into());
-        headers.insert(
-            const { HeaderName::from_static(KNOWN_LEADER) },
-            text(if staleness.is_none() { "true" } else { "false" }),
-        );
-        headers.insert(const { HeaderName::from_static("x-consul-lastcontact") }, last_contact_ms.into());
-    }
-    if is_filtered {
-        headers.insert("x-consul-results-filtered-by-acls", text("true"));
-    }
-    if let Some(Ok(cause)) = cause.map(HeaderValue::try_from) {
-        headers.insert("bramah-cause", cause);
-    }
-    if let Some(Ok(hash)) = hash.map(HeaderValue::try_from) {
-        headers.insert("x-consul-contenthash", hash);
-    }
-    response
+    in_pieces(head, body.len(), Box::new(std::iter::once(Ok(body))))
 }
 
-fn in_pieces(response: http::Response<Bytes>) -> Response {
-    let (mut head, mut rest) = response.into_parts();
-    if rest.len() <= PIECE_BYTES {
-        return Response::from_parts(head, Body::new(Full::new(rest)));
-    }
-    head.headers.insert(CONTENT_LENGTH, rest.len().into());
+fn in_pieces(mut head: http::response::Parts, length: usize, mut pieces: Pieces) -> Response {
+    head.headers.insert(CONTENT_LENGTH, length.into());
+    let mut rest = Bytes::new();
     let next = move || {
-        (!rest.is_empty())
-            .then(|| Ok::<_, Infallible>(Frame::data(rest.split_to(rest.len().min(PIECE_BYTES)))))
+        if rest.is_empty() {
+            match pieces.next()? {
+                Ok(piece) => rest = piece,
+                Err(problem) => return Some(Err(tonic::Status::unavailable(problem.text))),
+            }
+        }
+        Some(Ok(Frame::data(rest.split_to(rest.len().min(PIECE_BYTES)))))
     };
-    Response::from_parts(head, Body::new(StreamBody::new(stream::iter(std::iter::from_fn(next)))))
+    // Writing a piece takes time, even if the caller may read nothing of it.
+    let frames = stream::iter(std::iter::from_fn(next)).filter_map(async |frame| {
+        tokio::task::consume_budget().await;
+        (!frame.as_ref().is_ok_and(|it: &Frame<Bytes>| it.data_ref().is_some_and(Bytes::is_empty)))
+            .then_some(frame)
+    });
+    Response::from_parts(head, Body::new(StreamBody::new(frames)))
 }

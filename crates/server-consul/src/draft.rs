@@ -1,14 +1,14 @@
 //! Changes of one node and its services, and the files that they need.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
+use bramah_consul::changes::{Change, unknown};
 use bramah_consul::keeper::{Finding, Findings};
 use bramah_consul::problem::{Kind, Result, invalid};
 use bramah_consul::records::{Check, Checks, Health, Node, SERF_HEALTH, Service};
+use bramah_consul::registrations::LoneCheck;
 use bramah_machine::Path;
-use bramah_machine::internal::consul::{FileEdit, Rights, Uuid};
-use twox_hash::XxHash3_64;
+use bramah_machine::internal::consul::{FileEdit, Rights};
 
 use crate::catalog::{File, Host};
 use crate::failures::denied_file;
@@ -30,15 +30,8 @@ impl<'a> Draft<'a> {
 
     /// Makes it the node of an agent, or of the cell.
     pub(crate) fn settle(&mut self, address: &str) -> &mut Node {
-        let half = |seed| u128::from(XxHash3_64::oneshot_with_seed(seed, self.name.as_bytes()));
         let node = self.node.get_or_insert_default();
-        (node.name, node.address) = (self.name.to_owned(), address.to_owned());
-        node.id = Uuid((half(1) << 64 | half(2)).to_be_bytes()).to_string();
-        let family = if matches!(address.parse(), Ok(IpAddr::V6(_))) { "_ipv6" } else { "_ipv4" };
-        let tags =
-            ["lan", "wan"].into_iter().flat_map(|network| [network.to_owned(), format!("{network}{family}")]);
-        node.tagged_addresses = tags.map(|tag| (tag, address.to_owned())).collect();
-        node.checks.insert(SERF_HEALTH.to_owned(), Check::of_agent(true));
+        node.settle(self.name, address);
         node
     }
 
@@ -108,6 +101,29 @@ impl<'a> Draft<'a> {
         service.checks.retain(|id, check| new.contains_key(id) || check.is_maintenance || keeps(check));
         *place = Some(service);
         new.into_iter().try_for_each(|(check_id, check)| self.put_check(Some(&id), &check_id, check))
+    }
+
+    pub(crate) fn change(&mut self, change: &Change) -> Result<()> {
+        match change {
+            Change::PutService { service, replaces_checks } => {
+                self.put_service(Service::clone(service), |_| !replaces_checks)
+            }
+            Change::RemoveService(id) => {
+                self.service(id).take().map(drop).ok_or_else(|| unknown("service", id))
+            }
+            Change::PutCheck(LoneCheck { id, service, check }) => {
+                self.put_check(service.as_deref(), id, check.clone())
+            }
+            Change::RemoveCheck(id) if id == SERF_HEALTH => Err(unknown("check", id)),
+            Change::RemoveCheck(id) => self.remove_check(id).map(drop).ok_or_else(|| unknown("check", id)),
+            Change::Maintain { check: LoneCheck { id, service, check }, is_enabled } => {
+                if let Some(service) = service.as_deref().filter(|id| self.service(id).is_none()) {
+                    return Err(unknown("service", service));
+                }
+                let check = self.remove_check(id).unwrap_or_else(|| check.clone());
+                if *is_enabled { self.put_check(service.as_deref(), id, check) } else { Ok(()) }
+            }
+        }
     }
 
     pub(crate) fn remove_node(&mut self) {

@@ -69,8 +69,14 @@ pub(crate) fn node_path(name: &str) -> Path {
 }
 
 pub(crate) fn encode_node(mut node: Node) -> Result<Encoded> {
-    let attachment = detach(&mut node.checks)?;
-    Ok((fit(&mut node, |node| &mut node.checks, MAX_BYTES)?, attachment))
+    let encoded = detach(&mut node.checks)
+        .and_then(|attachment| Ok((fit(&mut node, |node| &mut node.checks, MAX_BYTES)?, attachment)));
+    encoded.map_err(|problem| {
+        problem.kind.because(format_args!(
+            "the node {:?} with the checks that belong to no service: {}",
+            node.name, problem.text
+        ))
+    })
 }
 
 pub(crate) fn encode_instance(node: &Node, mut service: Service, reserve: usize) -> Result<(Path, Encoded)> {

@@ -5,28 +5,31 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bramah_cell::internal::AwaitedEntries;
+use bramah_consul::records::Health;
 use bramah_machine::internal::consul::Subject;
 use bramah_machine::planted::{self, Bug};
 use bramah_server_front::calls::Front;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::answer::Answer;
+use bramah_consul::answer::Answer;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Topic {
     Key(Arc<str>),
     Prefix(Arc<str>),
     Sessions,
-    /// One service or node.
+    /// What has a stamp in the catalog, such as one service or node.
     Part(Subject),
+    /// The checks with a status.
+    Status(Health),
     Catalog,
 }
 
 impl Topic {
     /// Whether its revisions are those of the tree, and not those of the table.
     pub(crate) fn is_of_catalog(&self) -> bool {
-        matches!(self, Topic::Part(_) | Topic::Catalog)
+        matches!(self, Topic::Part(_) | Topic::Status(_) | Topic::Catalog)
     }
 }
 

@@ -20,7 +20,8 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::catalog::{Catalog, Host, Instance, children, unshared};
+use crate::bound_sessions::BoundSessions;
+use crate::catalog::{Catalog, Host, HostChange, Instance, children};
 use crate::draft::Draft;
 use crate::files::{self, Derived};
 use crate::service::Consul;
@@ -92,15 +93,14 @@ impl Leader<'_> {
     }
 
     async fn keep_checks(&self) {
-        let (name, mut known) = (self.consul.front.cell.name(), Arc::default());
+        let name = self.consul.front.cell.name();
+        let mut known = Arc::<Host>::default();
         loop {
             let round = async {
                 let host = self.consul.catalog().await?.host(name).cloned().unwrap_or_default();
-                if !Arc::ptr_eq(&host, &known) {
-                    let of_services = host.registered().map(|instance| &instance.service.checks);
-                    self.keeper
-                        .keep(host.node().map(|node| &node.checks).into_iter().chain(of_services).flatten());
-                    known = host;
+                let before = std::mem::replace(&mut known, Arc::clone(&host));
+                for id in (HostChange { name: name.into(), before, after: Arc::clone(&host) }).checks() {
+                    self.keeper.keep_one(id, host.check(id).map(|(check, _)| check));
                 }
                 self.keeper.report(|findings| self.consul.store(name, findings)).await
             };
@@ -118,14 +118,12 @@ impl Leader<'_> {
             let round = async {
                 let catalog = self.consul.catalog().await?;
                 if !Arc::ptr_eq(&catalog, &known) {
-                    let changed = unshared(&catalog.hosts, &known.hosts)
-                        .filter_map(|(_, host)| Some((host, host.node()?)));
-                    let wrong = changed.filter(|(host, node)| {
-                        self.implied(host).as_ref() != Some(node) || outdated(host, node).next().is_some()
-                    });
-                    let names = Vec::from_iter(wrong.map(|(_, node)| node.name.clone()));
-                    each(names, |name| async move {
-                        self.consul.repair(&name, &|draft| self.repair(draft)).await
+                    let consul = Arc::clone(self.consul);
+                    let [newer, older] = [&catalog, &known].map(Arc::clone);
+                    let finding =
+                        self.consul.front.cell.read_long(move |_| wrong_nodes(&consul, &newer, &older));
+                    each(finding.await.map_err(unavailable)?, |name| async move {
+                        self.consul.repair(&name, &|draft| repair(self.consul, draft)).await
                     })
                     .await?;
                     known = catalog;
@@ -134,24 +132,6 @@ impl Leader<'_> {
             };
             self.pause("update the nodes", round.await).await;
         }
-    }
-
-    /// The node as it should be, if it should exist.
-    fn implied(&self, host: &Host) -> Option<Node> {
-        match host.node()? {
-            node if self.consul.is_cell(&node.name) => {
-                Some(Draft::new(&node.name, host).settle(&self.consul.address()).clone())
-            }
-            _ => implied_by_agent(host, Instant::now()),
-        }
-    }
-
-    fn repair(&self, draft: &mut Draft<'_>) {
-        let Some(node) = self.implied(draft.host) else { return draft.remove_node() };
-        for instance in outdated(draft.host, &node) {
-            draft.service(&instance.service.id);
-        }
-        draft.node = Some(node);
     }
 
     /// Removes the directories of the services that have vanished.
@@ -192,22 +172,26 @@ impl Leader<'_> {
 
     /// Ends the sessions whose node or check is gone or critical.
     async fn invalidate_sessions(&self) {
-        let (cell, mut known) = (&self.consul.front.cell, None);
+        let cell = &self.consul.front.cell;
+        let mut known = BoundSessions::default();
         loop {
             let round = async {
                 // The sessions come first, so that the catalog has all checks that they were created with.
                 let sessions =
                     cell.read(|state| table(state).map(|table| table.sessions.clone())).unwrap_or_default();
-                let (catalog, consul) = (self.consul.catalog().await?, Arc::clone(self.consul));
-                let revisions = Some((sessions.changed, catalog.stamps.newest()));
-                if revisions != known && sessions.count() > 0 {
+                let catalog = self.consul.catalog().await?;
+                if sessions.changed != known.sessions.changed || !Arc::ptr_eq(&catalog, &known.catalog) {
+                    let consul = Arc::clone(self.consul);
+                    let mut bound = known.clone();
                     let finding = cell.read_long(move |_| {
-                        let invalid =
-                            sessions.iter().filter(|(_, it)| consul.objection(&catalog, &it.terms).is_some());
-                        invalid.map(|(id, _)| id).collect()
+                        let mut suspects = bound.update(sessions, catalog);
+                        let objection = |id| consul.objection(&bound.catalog, &bound.sessions.get(id)?.terms);
+                        suspects.retain(|id| objection(*id).is_some());
+                        (Vec::from_iter(suspects), bound)
                     });
-                    each(finding.await.map_err(unavailable)?, |id| self.propose(Operation::End(id))).await?;
-                    known = revisions;
+                    let (invalid, bound) = finding.await.map_err(unavailable)?;
+                    each(invalid, |id| self.propose(Operation::End(id))).await?;
+                    known = bound;
                 }
                 Ok(())
             };
@@ -225,7 +209,7 @@ fn abandoned(state: &State, after: u64) -> Vec<FileEdit> {
     let changed = match table(state).and_then(|table| table.stamps.since(after)) {
         Some(subjects) => Vec::from_iter(subjects.filter_map(|subject| match subject {
             Subject::Service(name) => Some(files::directory(name)),
-            Subject::Node(_) => None,
+            _ => None,
         })),
         None => children(state, ROOT).iter().map(|entry| files::directory(&entry.name)).collect(),
     };
@@ -234,6 +218,38 @@ fn abandoned(state: &State, after: u64) -> Vec<FileEdit> {
     found
         .map(|path| FileEdit { known: state.node(&path).map(|it| it.modified_revision), path, new: None })
         .collect()
+}
+
+/// The names of the nodes that have changed, and whose files are not what they imply.
+fn wrong_nodes(consul: &Consul, catalog: &Catalog, older: &Catalog) -> Vec<String> {
+    let wrong = catalog.changes_since(older).filter_map(|change| {
+        let node = change.after.node()?;
+        let mut present = change
+            .instances()
+            .filter_map(|it| change.after.instances.get(&(it.service.id.clone(), it.file.path.clone())));
+        let is_wrong =
+            implied(consul, &change.after).as_ref() != Some(node) || present.any(|it| is_outdated(it, node));
+        is_wrong.then(|| node.name.clone())
+    });
+    wrong.collect()
+}
+
+fn repair(consul: &Consul, draft: &mut Draft<'_>) {
+    let Some(node) = implied(consul, draft.host) else { return draft.remove_node() };
+    for instance in draft.host.registered().filter(|it| is_outdated(it, &node)) {
+        draft.service(&instance.service.id);
+    }
+    draft.node = Some(node);
+}
+
+/// The node as it should be, if it should exist.
+fn implied(consul: &Consul, host: &Host) -> Option<Node> {
+    match host.node()? {
+        node if consul.is_cell(&node.name) => {
+            Some(Draft::new(&node.name, host).settle(&consul.address()).clone())
+        }
+        _ => implied_by_agent(host, Instant::now()),
+    }
 }
 
 /// A node fails with its agent, and is removed some time later.
@@ -249,9 +265,9 @@ fn implied_by_agent(host: &Host, now: Instant) -> Option<Node> {
     (now - file.loaded < DEAD_NODE_LIMIT).then_some(node)
 }
 
-/// The instances whose files do not show the address or the health of their node.
-fn outdated<'a>(host: &'a Host, node: &Node) -> impl Iterator<Item = &'a Instance> {
-    host.registered().filter(move |instance| instance.derived != Derived::of(node, &instance.service))
+/// Whether the file of a registered instance does not show the address or the health of its node.
+fn is_outdated(instance: &Instance, node: &Node) -> bool {
+    instance.file.is_registered && instance.derived != Derived::of(node, &instance.service)
 }
 
 /// Goes through all items, even if some fail.

@@ -8,6 +8,7 @@
 //!   it is sent again after an election.
 //! - **Services and nodes** are `files` of the registry. Each replica keeps them parsed in a `catalog`. A change is made in a
 //!   `draft` of one node, and is written only if its files are still as the catalog had them.
+//!   All that follows the catalog, such as DNS and the leader, looks only at what differs from the catalog that it last saw.
 //! - **A read** passes the barrier, and takes its data and its index from one state. A `blocking` query then waits in the `hub`,
 //!   where equal queries share their answer.
 //! - **Checks** are run by the keeper of their node. All replicas together are one node, whose keeper is the `leader`.
@@ -18,7 +19,6 @@
 
 mod options;
 mod failures;
-mod answer;
 mod files;
 mod catalog;
 mod draft;
@@ -29,8 +29,10 @@ mod service;
 mod dns_names;
 mod call;
 mod blocking;
+mod long_lists;
 mod shapes;
 mod api;
+mod bound_sessions;
 mod leader;
 mod start;
 mod door;

@@ -46,13 +46,19 @@ pub(crate) struct Consul {
 
 impl Consul {
     pub(crate) fn new(front: Arc<Front>, options: ConsulOptions, zone: ConsulZone, sender: u64) -> Consul {
+        // As in Consul, the port of the servers' own service is that for their peers.
+        let port = front
+            .cell
+            .members()
+            .first()
+            .and_then(|(_, member, _)| member.peer_address.rsplit(':').next()?.parse().ok());
         Consul {
             datacenter: options.datacenter.into(),
             reach: Reach::CallerAnd(options.check_networks.into()),
             writer: Writer::new(Arc::clone(&front), sender),
             hub: Hub::new(Arc::clone(&front)),
             heartbeats: Heartbeats::spawn(&front.cell),
-            catalogs: watch::Sender::default(),
+            catalogs: watch::Sender::new(Arc::new(Catalog::of_cell(front.cell.name(), port.unwrap_or(0)))),
             dns: consul_table(zone),
             last_contact: Mutex::new(Instant::now()),
             registry_changed: Notify::new(),
@@ -88,7 +94,9 @@ impl Consul {
             let Ok((touched, catalog)) = updating.await else { return };
             let revision = catalog.stamps.newest();
             self.catalogs.send_replace(Arc::new(catalog));
-            self.hub.wake(touched.into_iter().map(Topic::Part).chain([Topic::Catalog]), revision);
+            let parts = touched.subjects.into_iter().map(Topic::Part);
+            let statuses = touched.statuses.into_iter().map(Topic::Status);
+            self.hub.wake(parts.chain(statuses).chain([Topic::Catalog]), revision);
             self.registry_changed.notified().await;
         }
     }

@@ -18,6 +18,7 @@ fn main() -> ExitCode {
 fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     match arguments.value().unwrap_or_default().to_str() {
         Some("bench") => bench::run(arguments),
+        Some("hosts") => bench::hosts::run(arguments),
         Some("soak") => bench::soak::run(arguments),
         Some("conformance") => conformance::run(arguments),
         Some("monitoring") => monitoring::run(arguments),

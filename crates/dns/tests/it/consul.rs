@@ -17,12 +17,15 @@ fn zone(instances: &[(&str, &str)]) -> ConsulZone {
             port: 80,
             weight: 1,
             tags: vec![tag.to_string()],
+            id: "".into(),
+            is_passing: true,
+            closed_by: Box::default(),
         })
     };
     let (mut names, zone) =
         (ConsulNames { datacenter: "dc1".into(), ..ConsulNames::default() }, ConsulZone::default());
     names.services.insert("web".into(), instances.iter().map(endpoint).collect());
-    names.nodes.insert("a.example".into(), Host::parse("db.example").unwrap());
+    names.nodes.insert("a.example".into(), (Host::parse("db.example").unwrap(), Box::default()));
     zone.store(Some(Arc::new(names)));
     zone
 }

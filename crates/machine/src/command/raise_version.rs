@@ -6,7 +6,7 @@ use crate::names::history::History;
 use crate::results::invalid::Invalid;
 use crate::results::outcome::{Answer, Outcome, Refusal};
 use crate::state::State;
-use crate::version::{EMBARGO_VERSION, LAPSE_VERSION, NEWEST_VERSION};
+use crate::version::{EMBARGO_VERSION, FLEET_VERSION, LAPSE_VERSION, NEWEST_VERSION};
 
 /// Raises the cell version, beginning within this entry. The leader sends it once every member supports the
 /// version: a replica that does not cannot read the entry, and stops.
@@ -44,7 +44,11 @@ impl RaiseVersion {
         if state.version < EMBARGO_VERSION && self.to >= EMBARGO_VERSION {
             state.leave_version_6();
         }
+        let begins_wider_stamps = state.version < FLEET_VERSION && self.to >= FLEET_VERSION;
         state.version = state.version.max(self.to);
+        if begins_wider_stamps {
+            state.begin_wider_stamps();
+        }
         state.follow_root_generation();
         Ok(Answer::Done)
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use crate::names::path::Path;
@@ -53,12 +54,17 @@ impl SetContents {
         let claim = claim_for(&self.path, coordinates);
         let kind = Kind::File(self.contents.into());
         let (before, after) = (Usage::of(&node.kind), Usage::of(&kind));
+        let is_of_health = LazyCell::new(|| only_changes_health(&self.path, &node.kind, &kind));
         if let Err(refusal) = tree.quotas.check(&self.path, claim, before, after) {
-            if state.version < SHARING_VERSION || !only_changes_health(&self.path, &node.kind, &kind) {
+            if state.version < SHARING_VERSION || !*is_of_health {
                 return Err(refusal);
             }
             tree.quotas.check(&self.path, Some(Claim::Vital), before, after)?;
         }
+        if tree.quotas.has_catalog && *is_of_health {
+            tree.health_writes.push(self.path.clone());
+        }
+        drop(is_of_health);
         tree.quotas.count(&self.path, before, after);
         tree.acls.wrote(&self.path, &kind);
         let revision = tree.revisions.stamp();

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
@@ -83,6 +84,18 @@ impl Sessions {
 
     pub fn iter(&self) -> impl Iterator<Item = (Uuid, &Session)> {
         self.by_id.iter().map(|(id, session)| (*id, session))
+    }
+
+    /// The sessions that an older table lacks, and those that only it has, each with whether it is new.
+    pub fn changes_since<'a>(
+        &'a self,
+        older: &'a Sessions,
+    ) -> impl Iterator<Item = (Uuid, &'a Session, bool)> {
+        older.by_id.diff(&self.by_id).filter_map(|change| match change {
+            DiffItem::Add(id, session) => Some((*id, session, true)),
+            DiffItem::Remove(id, session) => Some((*id, session, false)),
+            DiffItem::Update { .. } => None,
+        })
     }
 
     pub fn count(&self) -> usize {

@@ -7,11 +7,12 @@ use imbl::OrdMap;
 
 use super::keys::{Entry, Keys, Row};
 use super::sessions::{Sessions, Uuid};
-use super::stamps::Stamps;
+use super::stamps::{Stamps, Subject};
 use crate::keyspace::Senders;
 use crate::limits::MAX_LOCK_DELAY_MS;
 use crate::names::path::Path;
 use crate::tree::event::{Change, Event};
+use crate::version::FLEET_VERSION;
 
 #[derive(Clone, Debug, Default)]
 pub struct Table {
@@ -51,8 +52,14 @@ impl Table {
     }
 
     /// Follows a change of the tree.
-    pub(crate) fn note(&mut self, event: &Event) {
-        self.stamps.note(event);
+    pub(crate) fn note(&mut self, event: &Event, version: u32, only_changes_health: bool) {
+        let wider = match version {
+            FLEET_VERSION.. => {
+                Subject::wider(&event.path, self.attachments.contains_key(&event.path), only_changes_health)
+            }
+            _ => Vec::new(),
+        };
+        self.stamps.note(event, wider);
         if event.change == Change::Deleted {
             self.attached_bytes -= self.attachments.remove(&event.path).map_or(0, |it| it.len() as u64);
         }

@@ -72,6 +72,8 @@ pub(crate) struct Tree {
     pub(crate) guarded: u64,
     /// The principals in the files in `/acl`.
     pub(crate) acls: AclFiles,
+    /// The files of the registry in which the present command has changed only the health. It is empty between commands.
+    pub(crate) health_writes: Vec<Path>,
 }
 
 impl Tree {
@@ -88,6 +90,7 @@ impl Tree {
             has_queue_reserve: false,
             guarded: 0,
             acls: AclFiles::default(),
+            health_writes: Vec::new(),
         }
     }
 

@@ -15,6 +15,8 @@ pub(crate) const NODE_BYTES: u64 = 320;
 
 /// The memory for a key besides its versions: its place in the index, and a reserve for deleting all keys at once.
 pub(crate) const KEY_BYTES: u64 = 448;
+/// About how much memory a file of the registry takes in Consul's catalog and its DNS zone, besides a copy of its contents.
+const PARSED_BYTES: u64 = 1_024;
 
 /// The file in [`ACL_DIRECTORY`] that lists revoked tokens.
 const REVOKED_TOKENS: &str = "/revoked-tokens";
@@ -122,6 +124,10 @@ pub(crate) struct Quotas {
     pub(crate) keyspace_keys: u64,
     /// The same for Consul's table.
     pub(crate) consul_bytes: u64,
+    /// How much the registry of services contains.
+    registry: Usage,
+    /// Whether replicas keep the registry parsed for Consul's API, and the rules count that.
+    pub(crate) has_catalog: bool,
     /// The length of all paths.
     path_bytes: u64,
     /// The part of the capacity that sessions, handles and kept answers take.
@@ -150,7 +156,9 @@ impl Quotas {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.of_root().memory_bytes() + self.path_bytes + self.keyspace_keys * KEY_BYTES
+        let parsed =
+            if self.has_catalog { self.registry.bytes + self.registry.nodes * PARSED_BYTES } else { 0 };
+        self.of_root().memory_bytes() + self.path_bytes + self.keyspace_keys * KEY_BYTES + parsed
     }
 
     /// How much of the capacity the keyspace may use if it gets this many new keys. The last hundredth is for the tree, so
@@ -254,6 +262,9 @@ impl Quotas {
             self.cell = self.cell.plus(after).minus(before);
             let length = path.as_str().len() as u64;
             self.path_bytes = (self.path_bytes + after.nodes * length).saturating_sub(before.nodes * length);
+            if path.as_str().starts_with("/services/") {
+                self.registry = self.registry.plus(after).minus(before);
+            }
         }
         if self.table.is_empty() {
             return;

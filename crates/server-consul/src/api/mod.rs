@@ -10,19 +10,20 @@ mod agents;
 
 use std::sync::Arc;
 
+use bramah_consul::filter::{Filter, Item};
 use bramah_consul::problem::{Kind, Problem, Result, invalid, unsupported};
-use bramah_consul::{agent_calls, names};
-use bramah_machine::internal::consul::Subject;
+use bramah_consul::{agent_calls, names, registrations};
+use bramah_machine::internal::consul::{Subject, Uuid};
 use bramah_server_front::metrics::RequestKind;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::Method;
 
-use self::Handler::{Get, Keys, Put, Query};
-use crate::answer::Answer;
+use self::Handler::{Get, Keys, List, Put, Query};
 use crate::blocking::Render;
 use crate::call::Call;
 use crate::hub::Topic;
+use bramah_consul::answer::Answer;
 
 type Answering = BoxFuture<'static, Result<Answer>>;
 
@@ -31,6 +32,8 @@ pub(crate) enum Handler {
     Keys,
     /// A `GET` that can block.
     Query(fn(&Call) -> Result<Topic>, Render),
+    /// A query that takes a `filter`.
+    List(fn(&Call) -> Result<Topic>, Render, Item),
     Get(fn(Arc<Call>) -> Answering),
     Put(RequestKind, fn(Arc<Call>) -> Answering),
 }
@@ -50,11 +53,11 @@ macro_rules! put {
 /// The first one that matches counts. A name follows a path that ends with a slash.
 const ROUTES: &[(&str, Handler)] = &[
     ("kv/", Keys),
-    ("health/service/", Query(service, lists::health_of_service)),
-    ("health/checks/", Query(service, lists::checks_of_service)),
-    ("health/node/", Query(node, lists::checks_of_node)),
-    ("health/state/", Query(catalog, lists::checks_in_state)),
-    ("health/connect/", Query(service, lists::nothing)),
+    ("health/service/", List(service, lists::health_of_service, Item::ServiceHealth)),
+    ("health/checks/", List(service, lists::checks_of_service, Item::Check)),
+    ("health/node/", List(node, lists::checks_of_node, Item::Check)),
+    ("health/state/", List(status, lists::checks_in_state, Item::Check)),
+    ("health/connect/", List(service, lists::nothing, Item::ServiceHealth)),
     ("txn", put!(Transaction, txn::apply)),
     ("session/create", put!(Lock, sessions::create)),
     ("session/destroy/", put!(Lock, sessions::destroy)),
@@ -66,29 +69,29 @@ const ROUTES: &[(&str, Handler)] = &[
     ("agent/check/warn/", put!(KeepAlive, registering::heartbeat)),
     ("agent/check/fail/", put!(KeepAlive, registering::heartbeat)),
     ("agent/check/update/", put!(KeepAlive, registering::heartbeat)),
-    ("agent/check/register", put!(Write, registering::check)),
-    ("agent/check/deregister/", put!(Write, registering::remove_check)),
-    ("agent/service/register", put!(Write, registering::service)),
-    ("agent/service/deregister/", put!(Write, registering::remove_service)),
-    ("agent/service/maintenance/", put!(Write, registering::service_maintenance)),
-    ("agent/maintenance", put!(Write, registering::node_maintenance)),
+    ("agent/check/register", put!(Write, registering::at_agent)),
+    ("agent/check/deregister/", put!(Write, registering::at_agent)),
+    ("agent/service/register", put!(Write, registering::at_agent)),
+    ("agent/service/deregister/", put!(Write, registering::at_agent)),
+    ("agent/service/maintenance/", put!(Write, registering::at_agent)),
+    ("agent/maintenance", put!(Write, registering::at_agent)),
     ("agent/service/", Query(own_node, local::service)),
-    ("agent/services", Query(own_node, local::services)),
-    ("agent/checks", Query(own_node, local::checks)),
+    ("agent/services", List(own_node, local::services, Item::Service)),
+    ("agent/checks", List(own_node, local::checks, Item::Check)),
     ("agent/health/service/name/", Query(own_node, local::health_by_name)),
     ("agent/health/service/id/", Query(own_node, local::health_by_id)),
     ("agent/self", Query(own_node, local::itself)),
-    ("agent/members", Query(catalog, local::members)),
+    ("agent/members", List(all_nodes, local::members, Item::Member)),
     ("agent/reload", put!(Administration, agents::reload)),
     ("agent/leave", put!(Administration, agents::leave)),
     ("agent/force-leave/", put!(Administration, agents::force_leave)),
     ("catalog/datacenters", get!(local::datacenters)),
-    ("catalog/nodes", Query(catalog, lists::nodes)),
-    ("catalog/node/", Query(node, lists::node)),
-    ("catalog/node-services/", Query(node, lists::node_services)),
-    ("catalog/services", Query(catalog, lists::services)),
-    ("catalog/service/", Query(service, lists::service)),
-    ("catalog/connect/", Query(service, lists::nothing)),
+    ("catalog/nodes", List(all_nodes, lists::nodes, Item::Node)),
+    ("catalog/node/", List(node, lists::node, Item::Service)),
+    ("catalog/node-services/", List(node, lists::node_services, Item::Service)),
+    ("catalog/services", List(definitions, lists::services, Item::ServiceNode)),
+    ("catalog/service/", List(service, lists::service, Item::ServiceNode)),
+    ("catalog/connect/", List(service, lists::nothing, Item::ServiceNode)),
     ("catalog/register", put!(Write, registering::in_catalog)),
     ("catalog/deregister", put!(Write, registering::remove_from_catalog)),
     ("status/leader", get!(local::leader)),
@@ -96,6 +99,8 @@ const ROUTES: &[(&str, Handler)] = &[
     (agent_calls::JOIN, put!(Write, agents::join)),
     (agent_calls::HOLDINGS, Query(own_node, agents::holdings)),
     (agent_calls::FINDINGS, put!(Write, agents::findings)),
+    (agent_calls::CHANGE, put!(Write, agents::change)),
+    (agent_calls::PRUNE, put!(Write, agents::prune)),
     (agent_calls::DNS, put!(Read, agents::dns)),
 ];
 
@@ -142,7 +147,7 @@ impl Handler {
     fn methods(self) -> &'static str {
         match self {
             Keys => "GET,PUT,DELETE",
-            Query(..) | Get(_) => "GET",
+            Query(..) | List(..) | Get(_) => "GET",
             Put(..) => "PUT",
         }
     }
@@ -151,15 +156,17 @@ impl Handler {
         match self {
             Keys if method != Method::GET => RequestKind::Write,
             Keys | Get(_) => RequestKind::Read,
-            Query(..) => RequestKind::List,
+            Query(..) | List(..) => RequestKind::List,
             Put(kind, _) => kind,
         }
     }
 
-    pub(crate) fn answer(self, method: &Method, call: Call) -> Result<Answering> {
+    pub(crate) fn answer(self, method: &Method, mut call: Call) -> Result<Answering> {
         // To ignore one of these would give a wrong answer.
-        if call.target.text("filter").is_some() {
-            return Err(unsupported("`filter`; use `tag`, `passing` and `node-meta`"));
+        if let List(.., item) = self {
+            call.filter = Filter::of(&call.target, item)?;
+        } else if call.target.text("filter").is_some() {
+            return Err(unsupported("`filter` at this path"));
         }
         let mut scopes = ["ns", "partition", "peer", "sameness-group"].into_iter();
         if let Some(name) = scopes.find(|name| call.target.text(name).is_some_and(|value| value != "default"))
@@ -167,14 +174,14 @@ impl Handler {
             return Err(unsupported(format_args!("namespaces, partitions and peers (`{name}`)")));
         }
         check_datacenter(&call, call.target.text("dc").unwrap_or_default())?;
-        let (topic, render) = match self {
-            Keys if method == Method::PUT => return Ok(kv::put(call).boxed()),
-            Keys if method == Method::DELETE => return Ok(kv::delete(call).boxed()),
-            Keys => kv::query(&call)?,
-            Query(topic, render) => (topic(&call)?, render),
-            Get(answer) | Put(_, answer) => return Ok(answer(Arc::new(call))),
-        };
-        Ok(Arc::new(call).query(topic, render).boxed())
+        Ok(match self {
+            Keys => kv::answer(method, call),
+            Query(topic, render) | List(topic, render, _) => {
+                let topic = topic(&call)?;
+                Arc::new(call).query(topic, render).boxed()
+            }
+            Get(answer) | Put(_, answer) => answer(Arc::new(call)),
+        })
     }
 }
 
@@ -193,15 +200,27 @@ fn service(call: &Call) -> Result<Topic> {
 }
 
 fn node(call: &Call) -> Result<Topic> {
-    Ok(Topic::Part(Subject::Node(names::of_node(required(call, "node name")?).into())))
+    match required(call, "node name")? {
+        // It may be the id of any node.
+        id if Uuid::parse(id).is_some() => Ok(Topic::Catalog),
+        name => Ok(Topic::Part(Subject::Node(names::of_node(name).into()))),
+    }
 }
 
 fn own_node(call: &Call) -> Result<Topic> {
-    Ok(Topic::Part(Subject::Node(names::of_node(call.own_node()).into())))
+    Ok(Topic::Part(Subject::Host(names::of_node(call.own_node()).into())))
 }
 
-fn catalog(_: &Call) -> Result<Topic> {
-    Ok(Topic::Catalog)
+fn all_nodes(_: &Call) -> Result<Topic> {
+    Ok(Topic::Part(Subject::Nodes))
+}
+
+fn definitions(_: &Call) -> Result<Topic> {
+    Ok(Topic::Part(Subject::Definitions))
+}
+
+fn status(call: &Call) -> Result<Topic> {
+    Ok(registrations::status(required(call, "check state")?).map_or(Topic::Catalog, Topic::Status))
 }
 
 fn all_sessions(_: &Call) -> Result<Topic> {

@@ -3,11 +3,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use bramah_consul::changes::{Change, unknown};
 use bramah_consul::fields::{self, Fields};
 use bramah_consul::names;
 use bramah_consul::probe::address_of;
-use bramah_consul::problem::{Kind, Problem, Result, invalid, unsupported};
-use bramah_consul::records::{Check, Health, Node, Probe, SERF_HEALTH};
+use bramah_consul::problem::{Kind, Result, invalid};
+use bramah_consul::records::{Check, Node, Probe};
 use bramah_consul::registrations::{self, Heartbeat, LoneCheck};
 use bramah_machine::Path;
 use bramah_server_front::encryption::is_loopback;
@@ -15,19 +16,13 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use super::check_datacenter;
-use crate::answer::Answer;
 use crate::call::Call;
 use crate::draft::Draft;
 use crate::files;
+use bramah_consul::answer::Answer;
 
 /// A check whose host takes longer to resolve is accepted. Each probe examines its address anyway.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(1);
-
-fn unknown(what: &str, id: &str) -> Problem {
-    Kind::NotFound.because(format_args!(
-        "Unknown {what} ID {id:?}. Ensure that the {what} ID is passed, not the {what} name."
-    ))
-}
 
 impl Call {
     pub(super) async fn edit_own(
@@ -45,11 +40,7 @@ impl Call {
     /// Refuses a check that its keeper may not run (guarantee U-5), and notes who has asked for it. `file` is to hold the check.
     async fn admit(&self, check: &mut Check, file: &Path) -> Result<()> {
         let Some(definition) = &mut check.definition else { return Ok(()) };
-        if matches!(definition.probe, Probe::Script { .. }) {
-            return Err(unsupported(
-                "script checks over HTTP; put them into the configuration files of `bramah agent`",
-            ));
-        }
+        definition.caller = None;
         let (Some(caller), Ok(Some(address))) = (self.direct_address(), address_of(&definition.probe)) else {
             return Ok(());
         };
@@ -70,45 +61,37 @@ impl Call {
     }
 }
 
-pub(super) async fn service(call: &Call) -> Result<Answer> {
-    let mut service = registrations::agent_service(Fields::of(&fields::parse(&call.body)?)?, false)?;
-    if let Some(caller) =
-        call.direct_address().filter(|caller| service.address.is_empty() && !caller.is_loopback())
-    {
-        service.address = caller.to_string();
-    }
-    let file =
-        files::path(&names::of_service(&service.name), &names::of_instance(call.own_node(), &service.id));
-    for check in service.checks.values_mut() {
+/// A registration, a removal or maintenance, on the caller's own node.
+pub(super) async fn at_agent(call: &Call) -> Result<Answer> {
+    make(call, Change::of(&call.target, &call.body)?.ok_or_else(|| invalid("Missing ID"))?).await
+}
+
+pub(super) async fn make(call: &Call, mut change: Change) -> Result<Answer> {
+    let node = call.own_node();
+    let file = match &mut change {
+        Change::PutService { service, .. } => {
+            if let Some(caller) =
+                call.direct_address().filter(|it| service.address.is_empty() && !it.is_loopback())
+            {
+                service.address = caller.to_string();
+            }
+            service.is_of_host = call.agent.is_some() && !service.is_from_file;
+            files::path(&names::of_service(&service.name), &names::of_instance(node, &service.id))
+        }
+        Change::PutCheck(LoneCheck { service: Some(id), .. }) if call.agent.is_none() => {
+            call.consul.barrier(&call.caller).await?;
+            let host = call.consul.catalog().await?.host(node).cloned().unwrap_or_default();
+            host.with_id(id).next().map_or_else(|| files::node_path(node), |it| it.file.path.clone())
+        }
+        Change::Maintain { check: LoneCheck { service: None, .. }, .. } => {
+            call.permit_node(node).await.map(|()| files::node_path(node))?
+        }
+        _ => files::node_path(node),
+    };
+    for check in Vec::from_iter(change.checks().map(|(_, check)| check)) {
         call.admit(check, &file).await?;
     }
-    let replaces_checks = call.target.switch("replace-existing-checks")?;
-    call.edit_own(&|draft| draft.put_service(service.clone(), |_| !replaces_checks)).await
-}
-
-pub(super) async fn remove_service(call: &Call) -> Result<Answer> {
-    call.edit_own(&|draft| {
-        draft.service(call.name()).take().map(drop).ok_or_else(|| unknown("service", call.name()))
-    })
-    .await
-}
-
-pub(super) async fn check(call: &Call) -> Result<Answer> {
-    let LoneCheck { id, service, mut check } =
-        registrations::agent_check(Fields::of(&fields::parse(&call.body)?)?)?;
-    call.consul.barrier(&call.caller).await?;
-    let host = call.consul.catalog().await?.host(call.own_node()).cloned().unwrap_or_default();
-    let of_service = service.as_ref().and_then(|id| host.with_id(id).next()).map(|it| it.file.path.clone());
-    call.admit(&mut check, &of_service.unwrap_or_else(|| files::node_path(call.own_node()))).await?;
-    call.edit_own(&|draft| draft.put_check(service.as_deref(), &id, check.clone())).await
-}
-
-pub(super) async fn remove_check(call: &Call) -> Result<Answer> {
-    let id = call.name();
-    call.edit_own(&|draft| {
-        draft.remove_check(id).filter(|_| id != SERF_HEALTH).map(drop).ok_or_else(|| unknown("check", id))
-    })
-    .await
+    call.edit_own(&|draft| draft.change(&change)).await
 }
 
 /// It reaches the log only if the status changes (guarantee U-4).
@@ -141,36 +124,6 @@ pub(super) async fn heartbeat(call: &Call) -> Result<Answer> {
     consul.edit(&call.caller, call.own_node(), &update).await.map(|()| Answer::default())
 }
 
-pub(super) async fn service_maintenance(call: &Call) -> Result<Answer> {
-    let id = super::required(call, "service ID")?;
-    maintenance(call, Some(id), &format!("_service_maintenance:{id}"), "Service").await
-}
-
-pub(super) async fn node_maintenance(call: &Call) -> Result<Answer> {
-    call.permit_node(call.own_node()).await?;
-    maintenance(call, None, "_node_maintenance", "Node").await
-}
-
-/// Maintenance is a critical check.
-async fn maintenance(call: &Call, service: Option<&str>, id: &str, what: &str) -> Result<Answer> {
-    call.target.text("enable").ok_or_else(|| invalid("Missing value for enable"))?;
-    let (is_enabled, name) = (call.target.switch("enable")?, format!("{what} Maintenance Mode"));
-    let usual = format!(
-        "Maintenance mode is enabled for this {}, but no reason was provided. This is a default message.",
-        what.to_lowercase()
-    );
-    let notes = call.target.text("reason").map_or(usual, str::to_owned);
-    let check = Check { name, notes, status: Health::Critical, is_maintenance: true, ..Check::default() };
-    call.edit_own(&|draft| {
-        if let Some(service) = service.filter(|id| draft.service(id).is_none()) {
-            return Err(unknown("service", service));
-        }
-        let check = draft.remove_check(id).unwrap_or_else(|| check.clone());
-        if is_enabled { draft.put_check(service, id, check) } else { Ok(()) }
-    })
-    .await
-}
-
 fn node_in(call: &Call, fields: Fields<'_>) -> Result<String> {
     registrations::refuse_tenants(fields)?;
     check_datacenter(call, &fields.get::<String>("Datacenter")?)?;
@@ -184,8 +137,9 @@ pub(super) async fn in_catalog(call: &Call) -> Result<Answer> {
         id: fields.get("ID")?,
         name: node_in(call, fields)?,
         address: fields.get("Address")?,
-        tagged_addresses: fields.texts("TaggedAddresses")?,
+        tagged_addresses: fields.texts("TaggedAddresses")?.into(),
         meta: registrations::meta(fields, "NodeMeta")?,
+        locality: registrations::locality(fields)?,
         ..Node::default()
     };
     let skips_node: bool = fields.get("SkipNodeUpdate")?;
@@ -194,15 +148,20 @@ pub(super) async fn in_catalog(call: &Call) -> Result<Answer> {
     }
     let service = fields
         .has("Service")
-        .then(|| registrations::service(fields.object("Service")?, "Service"))
+        .then(|| registrations::catalog_service(fields.object("Service")?))
         .transpose()?;
     let checks = fields
         .objects(["Check", "Checks"])?
         .into_iter()
         .map(registrations::catalog_check)
         .collect::<Result<Vec<_>>>()?;
+    let is_only_of_node = service.is_none() && checks.is_empty() && !skips_node;
     let register = |draft: &mut Draft<'_>| {
         match &mut draft.node {
+            // The cell has no configuration file from which its metadata could come.
+            Some(known) if is_only_of_node && call.consul.is_cell(&known.name) => {
+                known.meta = node.meta.clone()
+            }
             // An agent and the cell describe their nodes themselves.
             Some(known) if skips_node || known.has_agent || call.consul.is_cell(&known.name) => {}
             place => *place = Some(Node { checks: place.take().unwrap_or_default().checks, ..node.clone() }),

@@ -13,10 +13,10 @@ use bramah_machine::internal::consul::{Error, Operation, Reply, Terms, Uuid, tab
 use serde_json::Value;
 
 use super::required;
-use crate::answer::{Answer, object};
 use crate::blocking::Scene;
 use crate::call::Call;
 use crate::{failures, shapes};
+use bramah_consul::answer::{Answer, object};
 
 const TTLS: std::ops::RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(86_400);
 const LOCK_DELAY: Duration = Duration::from_secs(15);

@@ -10,11 +10,11 @@ use bramah_machine::internal::consul::{Error, MAX_STEPS, Operation, Reply, Right
 use http::StatusCode;
 use serde_json::Value;
 
-use super::kv::session_id;
-use crate::answer::{Answer, object};
+use super::kv::{NO_SESSION, session_id};
 use crate::call::Call;
 use crate::writer::Applied;
 use crate::{failures, shapes};
+use bramah_consul::answer::{Answer, object};
 
 pub(super) async fn apply(call: &Arc<Call>) -> Result<Answer> {
     let operations: Option<Vec<Value>> =
@@ -75,6 +75,8 @@ fn step(operation: Fields<'_>) -> Result<Step> {
     let verb = match &*fields.get::<String>("Verb")? {
         "set" => Verb::Set,
         "cas" => Verb::Cas(index),
+        // The step fails, and the answer also has the errors of the others.
+        "lock" if session.is_empty() => Verb::Lock(NO_SESSION),
         "lock" => Verb::Lock(session_id(&session)?),
         "unlock" => Verb::Unlock(session_id(&session)?),
         "delete" => Verb::Delete,
@@ -146,6 +148,7 @@ fn explain(call: &Call, Step { verb, key, .. }: &Step, error: Error) -> String {
             let cause = call.consul.embargo().map(|cause| format!(": {cause}")).unwrap_or_default();
             return format!("failed to lock key {key:?} due to lock delay{cause}");
         }
+        Error::NoSession(NO_SESSION) => return "missing session".to_owned(),
         error => return failures::of_table(error).text,
     };
     let text = |id: Option<Uuid>| id.map(|id| id.to_string()).unwrap_or_default();

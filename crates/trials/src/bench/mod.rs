@@ -23,7 +23,10 @@ mod bulk;
 mod footprint;
 mod kubernetes;
 mod consul;
+mod fleet;
 pub(crate) mod soak;
+
+pub(crate) use self::fleet::hosts;
 
 use std::ffi::OsString;
 use std::fs;
@@ -52,7 +55,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 type Run = fn(lexopt::Parser, Option<&Path>) -> Result<ExitCode>;
 
 /// The benchmarks that have arguments and reports of their own, with the flag that selects each.
-const OTHERS: [(&str, &str, Run); 11] = [
+const OTHERS: [(&str, &str, Run); 12] = [
     ("--peer", consul::PEER, consul::run),
     ("--peer", proxy::PEER, proxy::run),
     ("--peer", dns::PEER, dns::run),
@@ -63,6 +66,7 @@ const OTHERS: [(&str, &str, Run); 11] = [
     ("--suite", instructions::SUITE, instructions::run),
     ("--suite", bulk::SUITE, bulk::run),
     ("--suite", footprint::SUITE, footprint::run),
+    ("--suite", fleet::SUITE, fleet::run),
     ("--suite", kubernetes::SUITE, kubernetes::run),
 ];
 
@@ -261,7 +265,7 @@ fn read_suite(name: &str) -> Result<Suite> {
         _ => {
             bail!(
                 "{name:?} is not a suite; use files, locks, http, go, etcd, lan, kubernetes, cache, cells, sessions, costs, \
-                 footprint, bulk or instructions"
+                 footprint, fleet, bulk or instructions"
             )
         }
     }

@@ -79,6 +79,8 @@ const SUITES: &[Suite] = &[
     Suite { name: "consul-prometheus", run: consul::prometheus::run, cost: Cost::Small },
     Suite { name: "consul-spring", run: consul::spring::run, cost: Cost::Small },
     Suite { name: "consul-nomad", run: consul::nomad::run, cost: Cost::Small },
+    Suite { name: "consul-go-api", run: consul::go_api::run, cost: Cost::Large },
+    Suite { name: "consul-patroni", run: patroni::through_an_agent, cost: Cost::Large },
     Suite { name: "consul-vault", run: consul::vault::run, cost: Cost::Large },
     Suite { name: "acme", run: acme::run, cost: Cost::Large },
     Suite { name: "patroni-pool", run: patroni::behind_the_proxy, cost: Cost::Large },

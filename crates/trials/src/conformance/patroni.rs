@@ -11,6 +11,7 @@ use serde_json::json;
 use xtask::http;
 use xtask::ports::free_addresses;
 use xtask::processes::{Output, Process};
+use xtask::suite::consul::Datacenter;
 use xtask::suite::programs::{self, isolated, port, within};
 use xtask::suite::setting::Setting;
 use xtask::suite::stores::{Cluster, Store};
@@ -145,7 +146,7 @@ pub(super) fn between_regions(setting: &Setting, tally: &mut Tally) -> Result<()
     let in_cell = |cell: usize, line: &str| {
         within(60, || setting.bramah(&format!("--addresses {} {line}", clients(cell))))
     };
-    servers.configure_with(&json!({ "hosts": address.own, "use_proxies": true }))?;
+    servers.configure_with("etcd3", &json!({ "hosts": address.own, "use_proxies": true }))?;
     tally.step("Patroni runs on a cell that another one mirrors", || {
         for (one, other) in [(0, 1), (1, 0)] {
             in_cell(one, &format!("cell add {} {}", names[other], clients(other)))?;
@@ -225,6 +226,64 @@ pub(super) fn behind_the_proxy(setting: &Setting, tally: &mut Tally) -> Result<(
     tally.step("after its crash, all twelve write at the next one", || all_write_at(&[second, third]))
 }
 
+/// Patroni uses Consul's API at an agent that has only HTTPS, and a watch of that agent follows the primary.
+pub(super) fn through_an_agent(setting: &Setting, tally: &mut Tally) -> Result<()> {
+    let Store::Bramah(bramah) = &setting.store else {
+        bail!(Missing("its certificates come from Bramah".to_owned()))
+    };
+    let mut servers = Servers::install(setting)?;
+    let mut datacenter = Datacenter::start(&setting.store, &setting.folder, 3)?;
+    setting.bramah("cert authority")?;
+    setting.bramah("cert member --cell agents --file agent.pem 127.0.0.1")?;
+    let https: u16 = port(&free_addresses(1)?[0]).parse()?;
+    let files = json!({
+        "node_name": "database", "bind_addr": "127.0.0.1", "data_dir": "agent",
+        "ports": { "http": -1, "dns": -1, "https": https },
+        "tls": { "defaults": { "cert_file": "agent.pem", "key_file": "agent.pem" } },
+        "watches": [{ "type": "service", "service": "shop", "tag": "primary", "passingonly": true, "handler": "cat >new && mv new primary" }],
+    });
+    fs::write(setting.folder.join("agent.json"), files.to_string())?;
+    let mut agent = isolated(bramah, &setting.folder);
+    agent.args(["agent", "--consul-config", "agent.json", "--addresses", &datacenter.cell_addresses()]);
+    let _agent = Process::start(agent, &setting.folder.join("agent.log"), Output::Log)?;
+    let access = json!({
+        "host": "127.0.0.1", "port": https, "scheme": "https", "cacert": setting.folder.join("ca.pem"), "verify": true,
+        "register_service": true, "service_check_interval": "1s",
+    });
+    servers.configure_with("consul", &access)?;
+    let handler_names = |servers: &Servers, server: usize| {
+        servers.is(server, "primary")?;
+        within(60, || {
+            let primaries = http::json(&programs::read(&setting.folder.join("primary")))?;
+            let ports = Vec::from_iter(
+                primaries.as_array().into_iter().flatten().map(|it| it["Service"]["Port"].to_string()),
+            );
+            ensure!(
+                ports == [port(&servers.addresses[2 * server + 1])],
+                "the handler got the ports {ports:?}"
+            );
+            Ok(())
+        })
+    };
+    tally.step("two servers start, and the handler gets the primary", || {
+        servers.start(0)?;
+        handler_names(&servers, 0)?;
+        servers.sql(0, "create table rows (number int)")?;
+        servers.start(1)?;
+        servers.replicates(0, 1)
+    })?;
+    tally.step("the handler follows a switchover", || {
+        servers.control("switchover --leader server-0 --candidate server-1 --force")?;
+        handler_names(&servers, 1)?;
+        servers.replicates(1, 2)
+    })?;
+    tally.step("the handler follows when the primary and the leader of the cell are killed", || {
+        servers.processes[1] = None;
+        datacenter.kill_leader()?;
+        handler_names(&servers, 0)
+    })
+}
+
 impl Servers {
     fn install(setting: &Setting) -> Result<Self> {
         let mut probe = isolated("unshare", &setting.folder);
@@ -245,17 +304,18 @@ impl Servers {
 
     fn configure(&self, cluster: &Cluster) -> Result<()> {
         self.configure_with(
+            "etcd3",
             &json!({ "hosts": Vec::from_iter(cluster.members.iter().map(|member| &member.clients)) }),
         )
     }
 
-    fn configure_with(&self, etcd: &serde_json::Value) -> Result<()> {
+    fn configure_with(&self, store: &str, access: &serde_json::Value) -> Result<()> {
         for (server, addresses) in self.addresses.chunks(2).enumerate() {
             let user = |name| json!({ "username": name, "password": "test" });
             let settings = json!({
                 "scope": "shop",
                 "name": format!("server-{server}"),
-                "etcd3": etcd,
+                store: access,
                 "restapi": { "listen": addresses[0], "connect_address": addresses[0] },
                 "bootstrap": {
                     "dcs": { "ttl": TTL, "loop_wait": 2, "retry_timeout": 9, "postgresql": { "use_pg_rewind": true } },

@@ -41,7 +41,7 @@ fn acls_protect_keys_sessions_and_services_and_changes_are_audited() {
     anybody.put(&format!("session/destroy/{}", vault.session("")), "").fails(403, "Permission denied");
     assert_eq!(
         [anybody, &vault].map(|api| api.get("catalog/services").ok()),
-        [json!({}), json!({ "vault": [] })]
+        [json!({ "consul": [] }), json!({ "consul": [], "vault": [] })]
     );
     anybody
         .put("agent/service/register", json!({ "Name": "vault", "ID": "other" }))

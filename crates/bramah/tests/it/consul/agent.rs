@@ -18,6 +18,7 @@ fn a_restart_changes_nothing_and_only_leaving_removes_the_node() {
         ["--dns-listen", &dns, "--lease", "60s", "--enable-local-script-checks", "--config-dir", files];
     let agent = cell.agent(&api, &flags);
     agent.wait_for_log("ignored ui");
+    agent.wait_for_log("the agent has no data folder");
     api.put("agent/service/register", json!({ "Name": "api", "Check": { "TTL": "1h" } })).ok();
     for (verb, status) in [("pass", "passing"), ("fail", "critical"), ("pass", "passing")] {
         api.put(&format!("agent/check/{verb}/service:api"), "").ok();
@@ -32,12 +33,12 @@ fn a_restart_changes_nothing_and_only_leaving_removes_the_node() {
     assert_eq!(replica.get("health/state/any").index(), before);
 
     replica.put("catalog/deregister", json!({ "Node": "host" })).ok();
-    replica.until("catalog/services", "", json!({ "api": [], "web": [] }));
+    replica.until("catalog/services", "", json!({ "api": [], "consul": [], "web": [] }));
     std::fs::write(&file, "service {").unwrap();
     api.put("agent/reload", "").fails(500, "web.hcl: line 1");
     std::fs::remove_file(&file).unwrap();
     agent.signal(Signal::HUP);
-    replica.until("catalog/services", "", json!({ "api": [] }));
+    replica.until("catalog/services", "", json!({ "api": [], "consul": [] }));
     api.put("agent/leave", "").ok();
     assert!(agent.wait().0.success() && replica.get("catalog/node/host").ok().is_null());
 }
@@ -94,5 +95,5 @@ fn after_a_reboot_a_service_is_critical_until_its_check_passes() {
     agent.kill();
     replica.until("health/node/host", "/0/Status", "critical");
     replica.put("agent/force-leave/host", "").ok();
-    assert_eq!(replica.get("catalog/services").ok(), json!({}));
+    assert_eq!(replica.get("catalog/services").ok(), json!({ "consul": [] }));
 }

@@ -40,7 +40,7 @@ fn each_side_sees_the_instances_of_the_other() {
     assert_eq!(api.get("health/service/db?passing").ok(), json!([]));
     let disappears = api.watch("catalog/services?");
     cell.cell.json(&["rm", "/services/db/one"]);
-    assert_eq!(disappears.join().unwrap().ok(), json!({ "Web": [] }));
+    assert_eq!(disappears.join().unwrap().ok(), json!({ "Web": [], "consul": [] }));
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub(crate) fn resolve(server: &str, service: &str, kind: u8) -> (u8, [u8; 4]) {
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
     let name = [&[service.len() as u8], service.as_bytes(), b"\x07service\x06consul\0"].concat();
     socket
-        .send_to(&[b"id\0\0\0\x01\0\0\0\0\0\x01", &name[..], &[0, kind, 0, 1], OPT].concat(), server)
+        .send_to(&[b"id\x01\0\0\x01\0\0\0\0\0\x01", &name[..], &[0, kind, 0, 1], OPT].concat(), server)
         .unwrap();
     let length = socket.recv(&mut answer).unwrap();
     (answer[7], *answer[..length - OPT.len()].last_chunk().unwrap())

@@ -51,7 +51,10 @@ fn a_query_outlasts_an_election_but_not_the_majority() {
     cell.cell.replicas[other].signal(Signal::KILL);
     waiting.join().unwrap().fails(500, "No cluster leader");
     let stale = api.get("catalog/services?stale");
-    assert!(stale.ok() == json!({ "web": [] }) && stale.head.contains("Knownleader: false"), "{stale:?}");
+    assert!(
+        stale.ok() == json!({ "consul": [], "web": [] }) && stale.head.contains("Knownleader: false"),
+        "{stale:?}"
+    );
 
     cell.cell.replicas.clear();
     let _alone = cell.spawn(own);

@@ -23,7 +23,7 @@ fn dev_serves_keys_and_transactions_and_refuses_the_rest_with_a_reason() {
     api.put("kv/large", &largest).ok();
     api.put("kv/large", largest.repeat(8)).fails(413, "too large");
     assert!(api.get("kv/large?raw").body == largest);
-    api.get("catalog/nodes?filter=Node==a").fails(501, "filter");
+    api.get("kv/?recurse&filter=Key==a").fails(501, "filter");
     api.get("acl/tokens").fails(501, "bramah token");
     api.get("kv/a?dc=other").fails(500, "No path to datacenter");
     api.with("Origin: http://site.example").put("kv/a", "").fails(403, "web page");

@@ -6,8 +6,11 @@ mod catalog;
 mod checks;
 pub(crate) mod dns;
 mod faults;
+mod hosts;
+mod indexes;
 mod keys;
 mod other_features;
+mod settings;
 mod tools;
 mod undoing;
 
@@ -45,6 +48,15 @@ impl ConsulCell {
     fn spawn(&self, place: usize) -> Replica {
         let mut server = self.cell.layout.server(place + 1, &self.data(place));
         Replica::spawn(server.args(["--consul-listen", &self.apis[place].address]).args(&self.flags))
+    }
+
+    /// Runs `during` while no replica runs.
+    fn outage<T>(&mut self, during: impl FnOnce(&Self) -> T) -> T {
+        self.cell.replicas.drain(..).for_each(|replica| drop(replica.kill()));
+        let result = during(self);
+        self.cell.replicas = (0..self.apis.len()).map(|place| self.spawn(place)).collect();
+        self.apis.iter().for_each(Api::wait_until_ready);
+        result
     }
 
     /// Starts the agent of the node `host`, which serves `api`.

@@ -29,7 +29,7 @@ fn a_restore_keeps_keys_and_checks_and_an_agent_adds_what_came_later() {
     std::fs::remove_dir_all(cell.data(0)).unwrap();
     cell.flags = vec!["--restore-from".to_owned(), backup];
     let _restored = cell.spawn(0);
-    host.until("catalog/services", "", json!({ "early": [], "late": [] }));
+    host.until("catalog/services", "", json!({ "consul": [], "early": [], "late": [] }));
     let restored = api.get("kv/lock?raw");
     assert!(restored.body == "old" && restored.index() > known, "{restored:?}");
     assert_eq!(api.get("session/list").ok(), json!([]));
@@ -76,7 +76,7 @@ fn a_mirrored_service_can_be_watched_but_not_registered() {
     assert_eq!(passes.join().unwrap().ok()[0]["Service"]["Tags"], json!(["a=`b c`"]));
     here.put("agent/service/register", service("web-west")).fails(500, "mirror");
     there.put("agent/service/deregister/web", "").ok();
-    here.until("catalog/services", "", json!({}));
+    here.until("catalog/services", "", json!({ "consul": [] }));
     there.put("agent/service/register", service("web")).ok();
     here.until("health/checks/web-west", "/0/Status", "critical");
 }

@@ -15,7 +15,7 @@ use crate::state::State;
 use crate::tree::event::{Change, Event};
 use crate::tree::node::{Kind, Node};
 use crate::tree::quota::{Claim, Usage};
-use crate::version::{ACCESS_VERSION, SHARING_VERSION};
+use crate::version::{ACCESS_VERSION, FLEET_VERSION, SHARING_VERSION};
 
 /// A call that goes through more keys than this takes long.
 const MANY_KEYS: usize = 2_000;
@@ -178,15 +178,26 @@ impl State {
 
     pub(crate) fn set_consul(&mut self, table: Arc<Table>) {
         self.tree.quotas.consul_bytes = table.bytes();
+        self.tree.quotas.has_catalog = self.version >= FLEET_VERSION;
         self.consul = Some(table);
+    }
+
+    /// Follows the rise of the cell version to 8. The new stamps begin at the present revision, so that no index falls.
+    pub(crate) fn begin_wider_stamps(&mut self) {
+        let Some(mut table) = self.consul.take() else { return };
+        Arc::make_mut(&mut table).raise_indexes(self.tree.revisions.newest);
+        self.set_consul(table);
     }
 
     /// Stamps what a command has changed in the tree, whatever the command was.
     pub(crate) fn stamp_for_consul(&mut self, events: &[Event]) {
         let Some(table) = &mut self.consul else { return };
+        let mut health_writes = std::mem::take(&mut self.tree.health_writes);
         let matters = |event: &&Event| event.changes_acls() || Subject::of(&event.path).is_some();
         for event in events.iter().filter(|event| event.change.is_of_the_node()).filter(matters) {
-            Arc::make_mut(table).note(event);
+            let place = health_writes.iter().position(|path| *path == event.path);
+            let only_changes_health = place.map(|place| health_writes.swap_remove(place)).is_some();
+            Arc::make_mut(table).note(event, self.version, only_changes_health);
         }
         let changes_rights = |event: &Event| {
             event.changes_acls()

@@ -47,6 +47,7 @@ pub(super) fn read_tree(
     let mut acls = AclFiles::default();
     nodes.iter().for_each(|(path, node)| acls.wrote(path, &node.kind));
     Ok(Tree {
+        health_writes: Vec::new(),
         nodes,
         revisions,
         quotas,

@@ -6,31 +6,36 @@ use anyhow::{Context, Result, ensure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-pub(super) struct Connection {
+pub(in crate::bench) struct Connection {
     stream: TcpStream,
     buffer: Vec<u8>,
 }
 
-pub(super) struct Response<'a> {
+pub(in crate::bench) struct Response<'a> {
     head: &'a str,
     /// If it came in chunks, their sizes are still in it.
-    pub(super) body: &'a str,
+    pub(in crate::bench) body: &'a str,
 }
 
 impl Connection {
-    pub(super) async fn open(address: &str) -> Result<Self> {
+    pub(in crate::bench) async fn open(address: &str) -> Result<Self> {
         let stream =
             TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
         stream.set_nodelay(true)?;
         Ok(Connection { stream, buffer: Vec::with_capacity(2_048) })
     }
 
-    pub(super) async fn call(&mut self, method: &str, path: &str, body: &str) -> Result<Response<'_>> {
+    pub(in crate::bench) async fn call(
+        &mut self,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<Response<'_>> {
         self.send(method, path, body).await?;
         self.receive().await.with_context(|| format!("{method} {path}"))
     }
 
-    pub(super) async fn send(&mut self, method: &str, path: &str, body: &str) -> Result<()> {
+    pub(in crate::bench) async fn send(&mut self, method: &str, path: &str, body: &str) -> Result<()> {
         self.buffer.clear();
         let length = body.len();
         write!(
@@ -41,7 +46,7 @@ impl Connection {
     }
 
     /// Any status but 200 is an error.
-    pub(super) async fn receive(&mut self) -> Result<Response<'_>> {
+    pub(in crate::bench) async fn receive(&mut self) -> Result<Response<'_>> {
         self.buffer.clear();
         let body_start = loop {
             ensure!(self.stream.read_buf(&mut self.buffer).await? > 0, "the server closed the connection");
@@ -56,7 +61,7 @@ impl Connection {
 }
 
 impl Response<'_> {
-    pub(super) fn index(&self) -> Result<u64> {
+    pub(in crate::bench) fn index(&self) -> Result<u64> {
         number(self.head, "x-consul-index:").context("the response has no index")
     }
 }

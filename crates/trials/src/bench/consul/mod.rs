@@ -1,6 +1,6 @@
 //! `cargo xtask bench --peer consul`: three servers of each system get the same calls of Consul's HTTP API, in turn.
 
-mod connection;
+pub(super) mod connection;
 mod loads;
 
 use std::collections::BTreeMap;

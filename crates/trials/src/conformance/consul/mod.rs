@@ -4,6 +4,7 @@ mod backend;
 mod tool;
 mod site;
 pub(super) mod command_line;
+pub(super) mod go_api;
 pub(super) mod vault;
 pub(super) mod opentofu;
 pub(super) mod nomad;

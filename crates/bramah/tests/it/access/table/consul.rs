@@ -57,6 +57,8 @@ const ROWS: &[(Allowed, &str, &str, &str)] = &[
     (Admins, "PUT bramah/join", "", "{}"),
     (Admins, "GET bramah/holdings", "", ""),
     (Admins, "PUT bramah/findings", "", "{}"),
+    (Admins, "PUT bramah/prune", "", "[]"),
+    (Admins, "PUT bramah/change", "", r#"{"put_check":{"id":"disk","service":null,"check":{}}}"#),
     (Everybody, "PUT bramah/dns", "", ""),
     (Admins, "PUT catalog/register", "", r#"{"Node":"new","Address":"127.0.0.5"}"#),
     (Admins, "PUT catalog/deregister", "", r#"{"Node":"host"}"#),
