@@ -100,6 +100,15 @@ pub(crate) async fn agree(host: &Host, holdings: &Holdings) -> Result<()> {
         ledger.lock().cell.clone_from(&holdings.cell);
         host.save().await?;
     }
+    let failures = std::mem::take(&mut ledger.lock().failures);
+    for (id, status) in &failures {
+        if host.keeper.latest(id).is_some_and(|(known, _)| known < *status) {
+            host.keeper.observe(id, (*status, String::new()));
+        }
+    }
+    if !failures.is_empty() {
+        host.save().await?;
+    }
     if differs(holdings) {
         restore(host, ledger).await?;
     }

@@ -153,28 +153,27 @@ async fn heartbeat(
     who: &Owner,
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>> {
-    let take = || {
-        host.ledger
-            .as_ref()
-            .is_some_and(|ledger| outage::heartbeat(host, &mut ledger.lock(), who, &beat).is_ok())
+    let Some(ledger) = host.ledger.as_ref().filter(|_| host.cell().is_some()) else {
+        return pass_on(host, &beat, host.token_of(who), request).await;
     };
-    if let Some(ledger) =
-        host.ledger.as_ref().filter(|_| host.link.borrow().is_cut_off() && host.cell().is_some())
-    {
-        return outage::heartbeat(host, &mut ledger.lock(), who, &beat).map(|()| Response::default());
-    }
+    let take = || outage::heartbeat(host, &mut ledger.lock(), who, &beat);
     let impatient = async {
         sleep(PATIENCE).await;
-        if !take() {
+        if take().is_err() {
             std::future::pending::<()>().await;
         }
     };
     tokio::select! {
-        answered = pass_on(host, &beat, host.token_of(who), request) => {
-            answered.or_else(|problem| if take() { Ok(Response::default()) } else { Err(problem) })
-        }
-        () = impatient => Ok(Response::default()),
+        biased;
+        () = host.until(Link::is_cut_off) => take()?,
+        answered = pass_on(host, &beat, host.token_of(who), request) => match answered {
+            Ok(response) if !response.status().is_success() || ledger.lock().failures.remove(&beat.id).is_none() => return Ok(response),
+            Ok(_) => {}
+            Err(problem) => take().map_err(|_| problem)?,
+        },
+        () = impatient => {}
     }
+    host.save().await.map(|()| Response::default())
 }
 
 /// Renews a check, and tells the cell if that changes anything.

@@ -1,6 +1,6 @@
 //! What a host keeps in its data folder (guarantee U-7). Its JSON is a stored format (docs/formats.md).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bramah_consul::agent_calls::{CellFacts, Holdings, Join};
 use bramah_consul::changes::Change;
@@ -31,6 +31,9 @@ pub struct Ledger {
     pub(crate) accepted: Entries,
     /// The changes that the cell has not seen, in their order.
     pub(crate) pending: VecDeque<Owned<Change>>,
+    /// The checks whose last heartbeat has not passed, if the cell has not seen that. After a restart, it would still take them for passing.
+    #[serde(default)]
+    pub(crate) failures: BTreeMap<String, Health>,
 }
 
 impl Ledger {

@@ -8,7 +8,7 @@ use bramah_consul::changes::{Change, unknown};
 use bramah_consul::filter::{Filter, Item};
 use bramah_consul::local::{self, Checked};
 use bramah_consul::problem::{Kind, Problem, Result, unavailable};
-use bramah_consul::records::{Check, Node, Probe, Service};
+use bramah_consul::records::{Check, Health, Node, Probe, Service};
 use bramah_consul::registrations::{Heartbeat, LoneCheck};
 use bramah_consul::request::Target;
 use bramah_consul::shapes::{Indexes, PlacedCheck};
@@ -90,6 +90,8 @@ pub(crate) fn heartbeat(
         return Err(Kind::Refused.because(format_args!("CheckID {id:?} does not have associated TTL")));
     }
     host.keeper.observe(id, (*status, output.clone()));
+    ledger.failures.remove(id);
+    ledger.failures.extend((*status != Health::Passing).then(|| (id.clone(), *status)));
     let waiting = ledger.pending.iter_mut().flat_map(|change| change.value.checks());
     for (_, check) in waiting.filter(|(other, _)| *other == id) {
         check.status = *status;

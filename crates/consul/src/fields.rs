@@ -85,8 +85,9 @@ impl<'a> Fields<'a> {
     pub fn duration(self, name: &str) -> Result<Option<Duration>> {
         let Some(value) = self.value(name).filter(|value| is_set(value)) else { return Ok(None) };
         let parsed = value.as_str().map_or_else(|| value.as_u64().map(Duration::from_nanos), duration::parse);
-        let parsed = parsed
-            .ok_or_else(|| undecodable(format_args!("{name}: {value} is not a duration such as \"10s\"")))?;
+        let parsed = parsed.ok_or_else(|| {
+            undecodable(format_args!("{name}: {value} is an invalid duration; write one such as \"10s\""))
+        })?;
         Ok(Some(parsed).filter(|it| !it.is_zero()))
     }
 

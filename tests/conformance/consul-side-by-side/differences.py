@@ -57,16 +57,13 @@ INTENDED: list[tuple[str, str, Callable[[Any, Any], bool]]] = [
         lambda c, b: sorted(map(str, (c, b))) == ["critical", "maintenance"],
     ),
     ("a field of newer versions", "ServiceSocketPath$", lambda c, b: (c, b) == (ABSENT, "")),
+    ("a field of newer versions", r"^GET agent/.*\.Datacenter$", lambda c, b: (c, b) == (ABSENT, "dc1")),
     (
         "an empty list or map in the catalog is not null",
         "(Meta|Tags|Addresses|Services)$",
         lambda c, b: c is None and b in ([], {}),
     ),
-    (
-        "there is no service `consul`, and no segment",
-        r"\.(consul|\[consul consul\]|consul-network-segment)$",
-        lambda _, b: b == ABSENT,
-    ),
+    ("there is no segment", r"\.consul-network-segment$", lambda _, b: b == ABSENT),
     ("refusals have their own words, apart from PHRASES", " refusal$", has_same_phrases),
     (
         "a caller's mistake gets 400 or 404 for 500",

@@ -59,7 +59,8 @@ impl Definitions {
                 self.left_out.push(id);
                 return Ok(());
             }
-            service => service?,
+            service => service
+                .map_err(|problem| problem.kind.because(format_args!("service {id}: {}", problem.text)))?,
         };
         report.push(Verdict::Obeyed.on(format!("service {id}"), ""));
         report_unknown(fields, OF_SERVICE, &id, report);

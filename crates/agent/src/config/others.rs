@@ -12,7 +12,7 @@ const UNNEEDED: &str = "acl_agent_master_token acl_datacenter acl_default_policy
     cert_file check_output_max_size check_update_interval config_entries disable_anonymous_signature disable_coordinates \
     disable_host_node_id disable_keyring_file disable_remote_exec disable_update_check discard_check_output discovery_max_stale \
     dns_config enable_agent_tls_for_checks enable_central_service_config enable_debug enable_syslog encrypt encrypt_verify_incoming \
-    encrypt_verify_outgoing gossip_lan gossip_wan key_file license_path limits log_file log_json log_level log_rotate_bytes \
+    encrypt_verify_outgoing gossip_lan gossip_wan key_file license_path limits log_json log_level log_rotate_bytes \
     log_rotate_duration log_rotate_max_files node_id peering performance pid_file ports primary_datacenter protocol raft_logstore \
     raft_protocol raft_snapshot_interval raft_snapshot_threshold reconnect_timeout reconnect_timeout_wan rejoin_after_leave reporting \
     retry_interval retry_interval_wan retry_max retry_max_wan rpc serf_lan serf_wan server_name session_ttl_min skip_leave_on_interrupt \
@@ -40,6 +40,14 @@ pub(super) fn judge(name: String, value: &Value) -> Remark {
         }
         "server" => (Verdict::Ignored, "this is an agent; `bramah server` runs a replica"),
         "acl.enabled" => (Verdict::Ignored, "the cell's own permissions apply, and a new cell is open"),
+        "acl.default_policy" | "acl_default_policy" if is("deny") => {
+            (Verdict::Ignored, "close the cell with `bramah acl init --close`")
+        }
+        _ if name.ends_with("verify_outgoing") && !is_off => {
+            (Verdict::Ignored, "for TLS to the cell, use --ca-file")
+        }
+        "log_file" => (Verdict::Ignored, "the agent logs to standard error"),
+        "dns_config.a_record_limit" => (Verdict::Ignored, "an answer has as many records as fit"),
         "acl.tokens.agent" | "acl_agent_token" => {
             (Verdict::Ignored, "give the agent a token of Bramah with --token-file")
         }

@@ -113,7 +113,7 @@ fn clients_of_consul_run_through_elections() {
     let report = storm(2, &["--seconds", "8", "--far-apart", "0", "--faults", "consul clients,partition"]);
     assert!(anomalies(&report).is_empty(), "{:?}", anomalies(&report));
     assert!(report["faults"]["consul clients"].as_u64() > Some(0), "{report}");
-    for kind in ["swaps", "transactions", "locks", "renewals", "queries", "waiters", "heartbeats"] {
+    for kind in ["swaps", "transactions", "locks", "renewals", "queries", "waiters", "heartbeats", "hosts"] {
         assert!(report["faults"][format!("Consul {kind}")].as_u64() > Some(0), "no {kind}: {report}");
     }
 }

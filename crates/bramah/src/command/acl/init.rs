@@ -163,8 +163,19 @@ async fn reserve_nodes(client: &Client, args: &AclInitArgs, admins: &[String]) -
         subtree::create(client, directory).await?;
         subtree::change(client, directory, &rename, false).await?.complete()?;
     }
-    let agents = lists::members(client, AGENTS).await?.join(", ");
-    Ok(format!("only those in /acl/agents may run an agent or change Consul's nodes: {agents}"))
+    let writers = client.stat(NODES).await?.acl.write;
+    if writers != AGENTS {
+        return Err(Failure::refused(format!(
+            "{NODES} keeps its write ACL {writers}; if that lists applications, run `bramah acl set --recursive --write agents` on it and on {RUNNING_AGENTS}"
+        )));
+    }
+    let agents = lists::members(client, AGENTS).await?;
+    let mut done =
+        format!("only those in /acl/agents may run an agent or change Consul's nodes: {}", agents.join(", "));
+    if agents_run && agents.iter().all(|agent| admins.contains(agent)) {
+        done += "\nwarning: agents are running; unless they are administrators, repeat this with --agent NAME, or their nodes turn critical";
+    }
+    Ok(done)
 }
 
 /// Gives the administrators each right that everybody has. Rights of named principals stay.

@@ -99,6 +99,15 @@ fn running_agents_keep_their_nodes_until_the_cell_is_closed() {
 }
 
 #[test]
+fn closing_names_the_agents_that_it_shuts_out_and_the_nodes_that_it_leaves() {
+    let site = Site::open(&[]);
+    let _agent = site.agent();
+    assert!(stdout(&site.by("admin", "acl init --admin admin --close")).contains("repeat this with --agent"));
+    site.admin("acl set /services/.nodes --write discovery");
+    assert!(stdout(&site.by("admin", "acl init --close")).contains("keeps its write ACL discovery"));
+}
+
+#[test]
 fn a_recursive_change_can_be_previewed_and_names_what_it_leaves_out() {
     let site = Site::open(&[]);
     for path in ["/a/b/c", "/a/hidden"] {

@@ -41,20 +41,28 @@ fn a_deployment_during_an_outage_reaches_the_catalog_although_the_agent_is_kille
     let folder = tempfile::tempdir().unwrap();
     let first = agent(&cell, &api, folder.path(), &[]);
     register(&api, "old");
+    register(&api, "kept");
     api.put("agent/service/register", json!({ "Name": "db", "Check": { "TTL": "1h" } })).ok();
+    api.put(
+        "agent/check/register",
+        json!({ "Name": "failing", "ServiceID": "kept", "TTL": "1h", "Status": "passing" }),
+    )
+    .ok();
     let _second = cell.outage(|cell| {
+        api.put("agent/check/fail/failing", "").ok();
         api.put("agent/service/deregister/old", "").ok();
         register(&api, "new");
         first.kill();
         let second = agent(cell, &api, folder.path(), &[]);
-        assert_eq!(keys(&api.get("agent/services").ok()), "db new");
+        assert_eq!(keys(&api.get("agent/services").ok()), "db kept new");
         api.get("agent/health/service/name/db?format=text").fails(503, "critical");
         api.put("agent/check/pass/service:db", "").ok();
         assert_eq!(api.get("agent/health/service/name/db").ok()[0]["AggregatedStatus"], "passing");
         api.put("agent/service/deregister/old", "").fails(404, "Unknown service");
         second
     });
-    until_catalog_has(&cell.apis[0], "db new");
+    until_catalog_has(&cell.apis[0], "db kept new");
+    cell.apis[0].until("health/checks/web", "/0/Status", "critical");
     cell.apis[0].until("health/checks/db", "/0/Status", "passing");
     assert_eq!(folder.path().join(LEDGER).metadata().unwrap().permissions().mode() & 0o777, 0o600);
 }

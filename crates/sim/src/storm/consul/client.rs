@@ -12,6 +12,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use tokio::time::timeout;
 
+use super::hosts::Machine;
 use crate::storm::application::{Application, OWNER};
 use crate::storm::http::exchange;
 use crate::storm::locks::pause;
@@ -27,6 +28,8 @@ pub(in crate::storm) struct Ledger {
     pub(super) records: Records,
     /// When the replica at each address was last started.
     pub(super) starts: BTreeMap<String, u64>,
+    /// The hosts with an agent, by the numbers of their applications.
+    pub(super) machines: BTreeMap<u32, Arc<Mutex<Machine>>>,
     /// How often the clients have made each of their own checks.
     pub(super) checked: BTreeMap<&'static str, u64>,
 }

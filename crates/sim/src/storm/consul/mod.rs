@@ -4,6 +4,7 @@ mod client;
 mod keys;
 mod queries;
 mod heartbeats;
+mod hosts;
 
 use std::sync::Arc;
 
@@ -42,6 +43,7 @@ impl Storm {
         for subject in SUBJECTS {
             self.engine.also(host, client.fork().change_and_wait(subject));
         }
+        self.engine.also(host, client.fork().host());
         self.engine.also(host, client.beat());
     }
 
@@ -78,6 +80,7 @@ impl Storm {
         self.wait_until(CONVERGENCE_LIMIT_MS, |storm| !storm.has_consul_clients());
         if self.has_newest_version() {
             self.run_consul_client("end its sessions and fail its checks", Client::wait_for_expiries);
+            self.run_consul_client("show what the hosts have registered", Client::wait_for_hosts);
             self.run_consul_client("answer at the end", |client| client.read_items(""));
         }
         self.check_consul();

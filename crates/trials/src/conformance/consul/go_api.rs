@@ -26,7 +26,54 @@ const PACKAGES: [(&str, &[&str]); 2] = [
 const ONLY_LOOPBACK: [&str; 6] =
     ["--map-root-user", "--net", "sh", "-c", r#"ip link set lo up && exec "$@""#, "sh"];
 
-const LEFT_OUT: LeftOut = &[];
+const MESH: &str = "there is no mesh";
+const PROXY: &str = "it also registers a proxy of the mesh";
+
+const LEFT_OUT: LeftOut = &[
+    ("TestAPI_AgentConnectAuthorize", MESH),
+    ("TestAPI_AgentConnectCALeaf", MESH),
+    ("TestAPI_AgentConnectCARoots_empty", MESH),
+    ("TestAPI_AgentConnectCARoots_list", MESH),
+    ("TestAPI_AgentServices_ExternalConnectProxy", MESH),
+    ("TestAPI_AgentServices_SidecarService", MESH),
+    ("TestAPI_CatalogConnect", MESH),
+    ("TestAPI_CatalogConnectNative", MESH),
+    ("TestAPI_CatalogConnect_Filter", MESH),
+    ("TestAPI_CatalogGatewayServices_Ingress", MESH),
+    ("TestAPI_CatalogGatewayServices_Terminating", MESH),
+    ("TestAPI_CatalogServiceUnmanagedProxy", MESH),
+    ("TestAPI_HealthConnect", MESH),
+    ("TestAPI_HealthConnect_Filter", MESH),
+    ("TestAPI_HealthIngress", MESH),
+    ("TestAgentService_ExposeChecks", MESH),
+    ("TestAgentService_Register_MeshGateway", MESH),
+    ("TestAgentService_Register_TerminatingGateway", MESH),
+    ("TestConnectLeafWatch", MESH),
+    ("TestConnectRootsWatch", MESH),
+    ("TestAPI_CatalogNode", PROXY),
+    ("TestAPI_CatalogNodeServiceList", PROXY),
+    ("TestAPI_CatalogRegistration", PROXY),
+    ("TestAPI_AgentJoin", "there is no gossip"),
+    ("TestAPI_AgentMonitor", "the log is not served over HTTP"),
+    ("TestAPI_AgentMonitorJSON", "the log is not served over HTTP"),
+    ("TestAPI_AgentServices_MultiPort", "a service has one port"),
+    ("TestAPI_AgentUpdateToken", "the tokens of an agent come from its files"),
+    ("TestAgent_ServiceRegisterOpts_Token", "it needs Consul's ACL system"),
+    ("TestAPI_CatalogNodes", "it expects the node id from the configuration of a Consul server"),
+    ("TestAPI_CatalogServiceCached", "no answer comes from a cache"),
+    ("TestAPI_ClientTxn", "a transaction has only keys"),
+    ("TestAPI_ClientTxnWrite", "a transaction has only keys"),
+    ("TestAPI_AgentChecks_Docker", "there are no Docker checks"),
+    ("TestAPI_AgentHost", "the host's resources are not served over HTTP"),
+    ("TestAPI_AgentLeave", "it joins two servers by gossip"),
+    ("TestAPI_AgentMembersOpts", "it joins two datacenters by gossip"),
+    ("TestAPI_AgentMetrics", "metrics are at /metrics of the replicas"),
+    ("TestAPI_AgentReload", "a replica reads no files of Consul; only an agent does"),
+    ("TestAPI_AgentReload_MultiPort", "a service has one port"),
+    ("TestAPI_AgentScriptCheck", "scripts are never allowed over HTTP"),
+    ("TestAPI_AgentService", "it expects the very hash that Consul computes"),
+    ("TestEventWatch", "there are no events"),
+];
 
 pub(crate) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let Store::Bramah(bramah) = &setting.store else {
@@ -60,7 +107,10 @@ pub(crate) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         );
         let mut test = confined(&go_tests::build(&module, &format!("{}{package}", API.0))?);
         // The tests spend most of their time waiting.
-        test.arg("-test.parallel=6").env("PATH", &path).env("PROGRAM", bramah).env("TMPDIR", &setting.folder);
+        test.args(["-test.parallel=4", "-test.timeout=5m"])
+            .env("PATH", &path)
+            .env("PROGRAM", bramah)
+            .env("TMPDIR", &setting.folder);
         go_tests::run_tests(test, setting, &format!("api{}", package.replace('/', "-")), &tests, tally)?;
     }
     tally.leave_out(LEFT_OUT);
