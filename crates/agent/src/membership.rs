@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bramah_consul::agent_calls::{JOIN, Join};
+use bramah_consul::agent_calls::{Holdings, JOIN, Join};
 use bramah_consul::problem::{Kind, Result, invalid, unavailable};
 use bytes::Bytes;
 use http::{Method, Request, Response};
@@ -43,6 +43,10 @@ async fn join_with(host: &Host, config: &Config) -> Result<()> {
         ledger.lock().adopt(&holdings);
         // Once the node has the id, whatever the file lacks is removed from the cell.
         host.save().await?;
+    }
+    if host.cell().is_some() {
+        // The cell then only wants to know that this is no new process. After an election, all agents of a fleet join at once.
+        join.remembered = join.remembered.map(|_| Holdings::default());
     }
     join.host_id = ledger.lock().host_id.clone();
     join.has_rebooted = ledger.lock().has_rebooted();

@@ -7,12 +7,12 @@ use bramah_consul::agent_calls::presence_file;
 use bramah_consul::problem::{Kind, Result, unavailable};
 use bramah_consul::records::SERF_HEALTH;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::host::Host;
 use crate::{agreement, membership};
 
-/// How often the deadlines of the checks are examined.
+/// The shortest time between two reports of checks, or two joins.
 const TICK: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -129,7 +129,9 @@ async fn hold_file(host: &Host, client: &Client) -> Result<Handle> {
 async fn until_ended(client: &Client, session: u64) {
     let mut events = client.session_events();
     while client.session().is_some_and(|it| it.session == session) {
-        let _ = timeout(RETRY_PAUSE, events.next()).await;
+        if events.next().await.is_none() {
+            return;
+        }
     }
 }
 
@@ -165,6 +167,7 @@ pub(crate) async fn report_checks(host: &Host) {
     host.until(|link| link.is_present).await;
     let mut trouble = Trouble::default();
     loop {
+        host.keeper.until_due().await;
         let stored = host.keeper.report(|findings| agreement::store_findings(host, findings)).await;
         trouble.note("store the results of checks", stored).await;
     }

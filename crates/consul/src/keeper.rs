@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::probe::{Observed, Prober, Reach};
@@ -40,6 +41,8 @@ pub struct Keeper {
     checks: Mutex<BTreeMap<String, Kept>>,
     /// Held while a report is under way.
     reporting: tokio::sync::Mutex<()>,
+    /// Tells of each new check, result and unstored heartbeat.
+    news: Arc<Notify>,
 }
 
 struct Kept {
@@ -59,7 +62,7 @@ struct Kept {
 
 impl Keeper {
     pub fn new(reach: Reach) -> Keeper {
-        Keeper { reach, checks: Mutex::default(), reporting: Default::default() }
+        Keeper { reach, checks: Mutex::default(), reporting: Default::default(), news: Arc::default() }
     }
 
     /// Takes all checks of the node, as they are stored now.
@@ -76,9 +79,10 @@ impl Keeper {
             return;
         };
         let unchanged = before.filter(|kept| kept.definition == *definition);
-        let mut kept = unchanged.unwrap_or_else(|| Kept::new(check, definition, &self.reach));
+        let mut kept = unchanged.unwrap_or_else(|| Kept::new(check, definition, self));
         kept.note_stored(check.status, &check.output);
         checks.insert(id.to_owned(), kept);
+        self.news.notify_one();
     }
 
     /// Takes a heartbeat that cannot reach the cell now. The next report has its status, unless it has expired by then.
@@ -86,6 +90,7 @@ impl Keeper {
         if let Some(kept) = self.checks.lock().get_mut(id) {
             kept.renewed = Instant::now();
             kept.unstored = Some(observed);
+            self.news.notify_one();
         }
     }
 
@@ -121,6 +126,21 @@ impl Keeper {
             .get(id)
             .filter(|kept| kept.definition.probe == Probe::Ttl)
             .map(|kept| kept.stored.0)
+    }
+
+    /// Completes when a report may have something to write, so that an idle host does no work.
+    pub async fn until_due(&self) {
+        let now = Instant::now();
+        let next = self
+            .checks
+            .lock()
+            .values()
+            .filter_map(|kept| kept.finding(now).map(|_| now).or_else(|| kept.deadline()))
+            .min();
+        match next {
+            Some(next) => drop(timeout_at(next, self.news.notified()).await),
+            None => self.news.notified().await,
+        }
     }
 
     /// Lets `store` write what has to change, if anything. After a failure, the next call finds it again.
@@ -164,16 +184,17 @@ impl Keeper {
 }
 
 impl Kept {
-    fn new(check: &Check, definition: &Definition, reach: &Reach) -> Kept {
+    fn new(check: &Check, definition: &Definition, keeper: &Keeper) -> Kept {
         let (now, probed) = (Instant::now(), Arc::default());
         let _probing = (definition.probe != Probe::Ttl).then(|| {
             // A new service should get traffic soon. The checks that a new keeper inherits are spread over their interval.
             let spread = if check.output.is_empty() { MIN_INTERVAL / 4 } else { definition.interval };
-            let prober = Prober { reach: reach.clone(), definition: definition.clone() };
+            let prober = Prober { reach: keeper.reach.clone(), definition: definition.clone() };
             AbortOnDropHandle::new(tokio::spawn(keep_probing(
                 prober,
                 spread.mul_f64(rand::random()),
                 Arc::clone(&probed),
+                Arc::clone(&keeper.news),
             )))
         });
         Kept {
@@ -201,37 +222,51 @@ impl Kept {
     }
 
     fn finding(&self, now: Instant) -> Option<Finding> {
-        let (Definition { probe, interval, deregister_after, .. }, (status, output)) =
-            (&self.definition, &self.stored);
+        let (status, output) = &self.stored;
         if let Some(probed) = self.probed.lock().as_ref().filter(|probed| **probed != self.stored)
             && (probed.0 != *status || self.written.is_none_or(|written| now - written >= OUTPUT_EVERY))
         {
             return Some(Finding::Result(probed.0, probed.1.clone()));
         }
-        if let Some((beat, note)) =
-            self.unstored.clone().filter(|it| it.0 != *status && now - self.renewed <= *interval)
+        if let Some((beat, note)) = self
+            .unstored
+            .clone()
+            .filter(|it| it.0 != *status && now - self.renewed <= self.definition.interval)
         {
             return Some(Finding::Result(beat, note));
         }
+        self.deadline().filter(|deadline| now > *deadline)?;
         if *status == Health::Critical {
-            return deregister_after
-                .filter(|limit| now - self.since > MIN_CRITICAL.max(*limit))
-                .map(|_| Finding::Deregister);
+            return Some(Finding::Deregister);
         }
-        (*probe == Probe::Ttl && now - self.renewed.max(self.since) > *interval).then(|| {
-            let last = if output.is_empty() { "" } else { " (last output before timeout follows): " };
-            Finding::Result(Health::Critical, format!("TTL expired{last}{output}"))
-        })
+        let last = if output.is_empty() { "" } else { " (last output before timeout follows): " };
+        Some(Finding::Result(Health::Critical, format!("TTL expired{last}{output}")))
+    }
+
+    /// When its TTL runs out, or when it has been critical for too long.
+    fn deadline(&self) -> Option<Instant> {
+        let Definition { probe, interval, deregister_after, .. } = &self.definition;
+        match self.stored.0 {
+            Health::Critical => self.since.checked_add(MIN_CRITICAL.max((*deregister_after)?)),
+            _ if *probe == Probe::Ttl => self.renewed.max(self.since).checked_add(*interval),
+            _ => None,
+        }
     }
 }
 
-async fn keep_probing(prober: Prober, delay: Duration, probed: Arc<Mutex<Option<Observed>>>) {
+async fn keep_probing(
+    prober: Prober,
+    delay: Duration,
+    probed: Arc<Mutex<Option<Observed>>>,
+    news: Arc<Notify>,
+) {
     let mut streak = Streak::default();
     sleep(delay).await;
     loop {
         let (health, output) = prober.probe().await;
         if let Some(health) = streak.add(health, &prober.definition) {
             *probed.lock() = Some((health, output));
+            news.notify_one();
         }
         sleep(prober.definition.interval.max(MIN_INTERVAL)).await;
     }
@@ -317,6 +352,15 @@ mod tests {
         keeper.observe("a", (Health::Passing, String::new()));
         sleep(Duration::from_secs(11)).await;
         assert_eq!(keeper.latest("a").unwrap().0, Health::Critical);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_keeper_is_due_only_at_its_next_deadline() {
+        let keeper = keeper();
+        let began = Instant::now();
+        keeper.until_due().await;
+        keeper.until_due().await;
+        assert_eq!(began.elapsed().as_secs(), 10);
     }
 
     #[test]

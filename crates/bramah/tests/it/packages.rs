@@ -248,6 +248,8 @@ fn the_agent_waits_for_the_cell_runs_scripts_and_stays_down_after_leaving() {
     assert!(matches!(parse(arguments).command, Command::Agent(_)));
     assert_eq!(unit(&agent, "TimeoutStartSec"), ["infinity"]);
     assert_eq!(unit(&agent, "Restart"), ["on-failure"]);
+    let data = format!("BRAMAH_AGENT_DATA_DIR=/var/lib/{}", unit(&agent, "StateDirectory")[0]);
+    assert_eq!(unit(&agent, "Environment"), [data]);
     assert_eq!(unit(&agent, "RestartPreventExitStatus"), [Exit::Usage.code().to_string()]);
     for key in ["NoNewPrivileges", "MemoryDenyWriteExecute", "SystemCallFilter", "ProtectProc", "PrivateTmp"]
     {

@@ -1,7 +1,7 @@
 //! `bramah agent`: stands in for Consul's agent on this host, until a signal ends it.
 
-mod files;
 mod machine;
+mod files;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

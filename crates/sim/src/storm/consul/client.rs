@@ -12,7 +12,6 @@ use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::hosts::Machine;
 use crate::storm::application::{Application, OWNER};
 use crate::storm::http::exchange;
 use crate::storm::locks::pause;
@@ -32,6 +31,14 @@ pub(in crate::storm) struct Ledger {
     pub(super) machines: BTreeMap<u32, Arc<Mutex<Machine>>>,
     /// How often the clients have made each of their own checks.
     pub(super) checked: BTreeMap<&'static str, u64>,
+}
+
+/// What outlives the processes of a host.
+#[derive(Default)]
+pub(super) struct Machine {
+    pub(super) disk: Option<Vec<u8>>,
+    /// The ports that each service may have, or `None` if it may be absent. It has several after a call without an answer.
+    pub(super) expected: BTreeMap<&'static str, Vec<Option<u16>>>,
 }
 
 pub(super) struct Answer {

@@ -1,7 +1,6 @@
 //! The real agent on the machine of each application. After all faults, the catalog must have what the hosts have registered, and
 //! nothing else (guarantee U-7).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,18 +13,10 @@ use rand::RngExt;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::client::Client;
+use super::client::{Client, Machine};
 use crate::storm::application::OWNER;
 
 const SERVICES: [&str; 4] = ["a", "b", "c", "d"];
-
-/// What outlives the processes of a host.
-#[derive(Default)]
-pub(super) struct Machine {
-    disk: Option<Vec<u8>>,
-    /// The ports that each service may have, or `None` if it may be absent. It has several after a call without an answer.
-    expected: BTreeMap<&'static str, Vec<Option<u16>>>,
-}
 
 struct Files {
     machine: Arc<Mutex<Machine>>,

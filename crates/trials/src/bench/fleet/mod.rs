@@ -28,7 +28,7 @@ pub(super) const SUITE: &str = "fleet";
 const INSTANCES_OF_SERVICE: usize = 10;
 const CHANGES_A_SECOND: f64 = 20.0;
 /// The settings of docs/sizing.md.
-const SETTINGS: &str = "--max-connections 19000";
+const SETTINGS: &str = "--max-connections 18000";
 
 type Figures = Vec<(String, f64)>;
 
@@ -78,10 +78,9 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
         let peer = Store::Consul(consul::program(&root)?);
         let [small, middle, large] = if quick { [100, 1_000, 10_000] } else { [1_000, 10_000, 100_000] };
         for (store, instances) in [(&bramah, small), (&bramah, middle), (&peer, middle), (&bramah, large)] {
-            let (system, settings) =
-                if matches!(store, Store::Consul(_)) { ("consul", "") } else { ("bramah", SETTINGS) };
+            let system = if matches!(store, Store::Consul(_)) { "consul" } else { "bramah" };
             let name = format!("{system}_{instances}");
-            let datacenter = Datacenter::with_options(store, &folder.join(&name), REPLICAS, settings)?;
+            let datacenter = Datacenter::start(store, &folder.join(&name), REPLICAS)?;
             show(&name, changes::measure(&datacenter, instances, duration)?);
         }
     }
