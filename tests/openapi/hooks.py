@@ -130,6 +130,10 @@ def before_call(context, case, kwargs):
         case.path_parameters["id"] = ask("POST", f"sessions?lease_ms={lease_ms}")["id"]
     elif lease_ms and re.fullmatch(r"[1-9][0-9]{0,5}", str(case.path_parameters.get("id"))):
         case.path_parameters["id"] = 10**9
+    # A quota on all keys would refuse those that other requests need.
+    is_quota = operation_id(case) == "set_prefix_quota" and isinstance(case.body, dict)
+    if is_quota and case.body.get("prefix") == "":
+        case.body["prefix"] = "limited/"
     # The fuzzing phase keeps its random names and sessions.
     if case.meta.phase.name == "coverage":
         name = f"node-{next(numbers)}"
@@ -149,7 +153,7 @@ def after_call(context, case, response):
 @schemathesis.hook
 def filter_case(context, case):
     """OpenAPI has no format for unsigned integers, so the server accepts more than the description promises."""
-    values = (case.query or {}).values() if isinstance(case.query, dict) else ()
+    values = [value for part in (case.query, case.body) if isinstance(part, dict) for value in part.values()]
     return not any(str(value) == str(2**63) for value in values)
 
 

@@ -183,7 +183,7 @@ walk_backups() {
 
     keyspace put
     keyspace deleterange
-    wait_until eval "$(block sh-1) | grep -o 'etcd:[0-9]*' >moment"
+    wait_until eval "$(block sh-1) | grep -om1 'etcd:[0-9]*' >moment"
     stop_last
     run sh-2
     SETTINGS=$(block toml-1 | sed "s/etcd:[0-9]*/$(cat moment)/") start_alone

@@ -60,7 +60,7 @@ fn instances_are_registered_and_shown() {
     assert_eq!(words(1), ["a", "10.0.0.7:8080", "passing", "3", "eu-1", "v2,canary"]);
     assert_eq!(words(3), ["c", "[::1]:2", "critical", "1"]);
     let listed = cell.json(&["service", "ls"]);
-    let web = json!({"service": "web", "instances": 3, "passing": 2, "warning": 0, "critical": 1, "unchecked": true});
+    let web = json!({"service": "web", "registered_as": null, "instances": 3, "passing": 2, "warning": 0, "critical": 1, "unchecked": true});
     assert_eq!(listed["services"], json!([web]));
     // What somebody wrote that is no instance is said, and hides nothing.
     cell.json(&["set", "/services/web/d", "port 80"]);

@@ -165,7 +165,9 @@ fn holds_what_version_7_added(state: &State) {
     let instance = path("/services/web/host@web");
     assert_eq!(table.attachment(&instance).expect("it was attached"), "checks");
     let revision = state.node(&instance).expect("it was written").modified_revision;
-    assert_eq!(table.stamps.of(&consul::Subject::Service("web".into())), revision);
+    // The rise to version 8 raises all indexes.
+    let stamp = table.stamps.of(&consul::Subject::Service("web".into()));
+    assert!(stamp == revision || (state.version() > 7 && stamp > revision), "{stamp} for {revision}");
 
     assert_eq!([3, 4].map(|member| roster(state).folders[&member]), [17, 23]);
 

@@ -135,6 +135,7 @@ mod tests {
         let origin = Origin { sender: 1, number: state.keyspace.senders.calls + 1, settled: 0 };
         let call = Call { origin, token: None, operation: Operation::Txn(Txn(vec![branches])) };
         let mut effects = Effects { sender: Some(1), ..Effects::default() };
+        state.compares_left = 100;
         state.call_keyspace(call, &Principal::anonymous(), false, &mut effects).unwrap();
         state.check_invariants().unwrap();
         let mut snapshot = Vec::new();

@@ -64,7 +64,6 @@ impl SetContents {
         if tree.quotas.has_catalog && *is_of_health {
             tree.health_writes.push(self.path.clone());
         }
-        drop(is_of_health);
         tree.quotas.count(&self.path, before, after);
         tree.acls.wrote(&self.path, &kind);
         let revision = tree.revisions.stamp();

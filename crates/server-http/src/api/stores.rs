@@ -175,17 +175,23 @@ fn permit_administration(call: &Call) -> Result<()> {
 }
 
 /// Reads a store linearizably, from a view and on another thread, so that no write waits for it.
+fn etcd_token(call: &Call) -> Result<Option<&str>> {
+    ETCD_TOKEN.read(call.headers(), |text| {
+        Some(text).filter(|it| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_graphic()))
+    })
+}
+
 async fn look<T: Send + 'static>(
     call: &Call,
     store: StoreName,
     read: impl FnOnce(&dyn Inventory) -> stores::Result<T> + Send + 'static,
 ) -> Result<T> {
     call.counted(RequestKind::List, call.barrier()).await?;
-    let token = match ETCD_TOKEN.read(call.headers(), |text| Some(text.to_owned()))? {
+    let token = match etcd_token(call)? {
         Some(text) => Some(
             call.context
                 .etcd
-                .verify(&text)
+                .verify(text)
                 .await
                 .map_err(|it| Problem::new(Code::Unavailable, it.to_string()))?,
         ),

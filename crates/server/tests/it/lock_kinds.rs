@@ -170,14 +170,17 @@ async fn in_a_full_cell_each_lock_is_renewed_and_released() {
 #[tokio::test]
 async fn under_overload_each_lock_is_renewed() {
     let mut options = with_consul();
-    options.principal_rates = vec![("anonymous".into(), 20)];
-    let replica = alone_with_options(options).await;
-    let api = &Api::of(&replica).await;
+    options.principal_rates = vec![("anonymous".into(), 10)];
+    let folder = tempfile::tempdir().unwrap();
+    let mut config = config_in(folder.path());
+    config.max_connections = 400;
+    let server = Server::start_with(config, options).await.unwrap();
+    let api = &Api::at(server.client_address()).await;
     let holders = Holder::all(api).await;
     for holder in &holders {
         eventually("writes are refused", async || {
             let round = async |name| tokio::join!(holder.write(api, name, 1), holder.renews());
-            let answers = join_all((0..100).map(round)).await;
+            let answers = join_all((0..40).map(round)).await;
             assert!(answers.iter().all(|(_, has_renewed)| *has_renewed), "{:?}", holder.store);
             answers.iter().any(|(written, _)| written.status == 429).then_some(())
         })

@@ -30,8 +30,17 @@ impl Cell {
 }
 
 pub(crate) async fn cell() -> Cell {
+    cell_with(|_| ()).await
+}
+
+/// At this version, a full quota still refuses a change of health.
+pub(crate) async fn cell_at_version_7() -> Cell {
+    cell_with(|config| config.tuning.newest_version = 7).await
+}
+
+async fn cell_with(change: impl Fn(&mut bramah_server::ServerConfig)) -> Cell {
     let _turn = TURN.lock().await;
-    let mut replicas = in_time(raw::three()).await;
+    let mut replicas = in_time(raw::three_with(change)).await;
     let addresses: Vec<_> =
         replicas.iter_mut().map(|replica| replica.server.client_address().to_string()).collect();
     let mut clients = Vec::new();

@@ -204,7 +204,7 @@ async fn permanent_instances_are_checked_by_one_of_many() {
 /// Guarantee R-3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_quota_does_not_keep_a_dead_instance_passing_in_silence() {
-    let cell = cell().await;
+    let cell = crate::recipes::cell_at_version_7().await;
     let (client, registry) = (&cell.clients[0], cell.clients[0].registry());
     in_time(async {
         let web = web().await;

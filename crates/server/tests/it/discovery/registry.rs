@@ -251,7 +251,7 @@ async fn a_registration_that_somebody_only_overwrites_comes_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_instance_that_has_no_room_to_say_that_it_is_critical_leaves() {
-    let cell = cell().await;
+    let cell = crate::recipes::cell_at_version_7().await;
     let (client, registry) = (&cell.clients[0], cell.clients[0].registry());
     in_time(async {
         let own = registry.register("web", "a", here(1)).await.unwrap();
