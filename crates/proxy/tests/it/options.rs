@@ -189,9 +189,13 @@ async fn a_critical_instance_gets_no_connection_if_it_would_lose_its_old_ones() 
     let server = Server::named("a").await;
     let running =
         Running::start_with(Settings::default(), &[server.address], |it| it.close_on_down = true).await;
-    let status_is = async |status| {
-        within(async { while running.client().await.get("/").await.status != status {} }).await
+    // A request that is under way when the instance turns critical loses its connection.
+    let next_status = async || {
+        let mut client = running.client().await;
+        client.send("GET / HTTP/1.1\r\nhost: a\r\n\r\n").await;
+        if client.is_answered().await { Some(client.answer().await.status) } else { None }
     };
+    let status_is = async |status| within(async { while next_status().await != Some(status) {} }).await;
     tell(&running, [(Instance::new("a").unhealthy(), server.address)]);
     status_is(503).await;
     tell(&running, [(Instance::new("a"), server.address)]);
