@@ -50,18 +50,18 @@ async fn until(what: &str, status: impl Fn() -> Status, is_so: impl Fn(&Status) 
 }
 
 /// Flips a bit in the middle of the newest snapshot of a replica, which has the file open.
+/// Damages all, because a replica may still send the previous one just after it has put a new one in place.
 fn damage_snapshot_of(data: &Path) {
-    let folder = data.join("snapshots");
-    let index = |name: &str| name.strip_prefix("snapshot-")?.split_once('-')?.0.parse::<u64>().ok();
-    let files = std::fs::read_dir(&folder).expect("a folder").flatten();
-    let names = files.map(|file| file.file_name().to_string_lossy().into_owned());
-    let whole = names.filter(|name| !name.ends_with(".partial"));
-    let newest = whole.max_by_key(|name| index(name)).expect("there is a snapshot");
-    let file = std::fs::OpenOptions::new().read(true).write(true).open(folder.join(newest));
-    let file = file.expect("it is ours");
-    let (middle, mut byte) = (file.metadata().expect("it is a file").len() / 2, [0]);
-    file.read_exact_at(&mut byte, middle).expect("it can be read");
-    file.write_all_at(&[byte[0] ^ 4], middle).expect("there is room");
+    let paths =
+        std::fs::read_dir(data.join("snapshots")).expect("a folder").flatten().map(|file| file.path());
+    let whole = paths.filter(|path| path.extension().is_none_or(|extension| extension != "partial"));
+    // The previous one may be removed meanwhile.
+    for file in whole.flat_map(|path| std::fs::OpenOptions::new().read(true).write(true).open(path)) {
+        let middle = file.metadata().expect("it is a file").len() / 2;
+        let mut byte = [0];
+        file.read_exact_at(&mut byte, middle).expect("it can be read");
+        file.write_all_at(&[byte[0] ^ 4], middle).expect("there is room");
+    }
 }
 
 /// Guarantees G-4, G-5: a leader whose snapshot was damaged by its disk finds that out when a member refuses it, says so, and
