@@ -195,7 +195,8 @@ impl File {
     }
 
     pub(super) fn load(state: &State, path: Path, loaded: Instant) -> Option<File> {
-        let (node, attachment) = (state.node(&path)?, table(state)?.attachment(&path));
+        let node = state.node(&path)?;
+        let attachment = table(state)?.attachment(&path);
         Some(File {
             acl: Arc::clone(&node.acl),
             created: node.created_revision,
