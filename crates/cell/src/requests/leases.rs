@@ -430,7 +430,7 @@ impl Leases {
             Some((_, checked)) if checked < table.began => table.make_up_for(now - checked, now),
             Some(_) => {}
         }
-        table.take_over(tenure, now);
+        table.take_over(tenure, state, now);
         table.admit_new(tenure, state, now);
         if let Some(announcement) = table.announced(state).filter(|_| table.lateness.late(now) >= LATE) {
             table.extend(announcement.id, now, CHECK_INTERVAL);

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use bramah_machine::SessionId;
 use bramah_machine::planted::{self, Bug};
+use bramah_machine::{SessionId, State};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::lapses::AT_ONCE;
-use super::{Lease, Leases, Table, Tenure};
+use super::{Lease, Leases, Table, Tenure, millis};
 use crate::consensus::ReplicaId;
 
 /// What was left of the leases of silent sessions when a leader last checked them. The time since then is not deducted,
@@ -52,7 +52,7 @@ impl Table {
     }
 
     /// Shortens the leases that nobody has renewed since the handover.
-    pub(super) fn take_over(&mut self, tenure: Tenure, now: Instant) {
+    pub(super) fn take_over(&mut self, tenure: Tenure, state: &State, now: Instant) {
         let is_direct = |it: &Handover| {
             tenure.predecessor.is_some_and(|leader| (leader.term, leader.node_id) == (it.term, it.leader))
                 && !planted::is(Bug::ElectionRestartsLeases)
@@ -61,9 +61,12 @@ impl Table {
             // An announcement must outlast the extra time that this leader has given.
             if let Some(Lease::Running { began, end, is_renewed: false }) = self.ends.get_mut(&id)
                 && !self.announcements.iter().any(|it| it.id == id)
+                && let Some(session) = state.session(id)
             {
-                let cut = end.saturating_duration_since(now).saturating_sub(rest);
-                (*began, *end) = (began.checked_sub(cut).unwrap_or(*began), *end - cut);
+                *end = (*end).min(now + rest);
+                // The wait for a KeepAlive in a crowd counts from `began`. The extra time that an announcement had
+                // given this lease says nothing about when its client was last heard.
+                *began = end.checked_sub(millis(session.lease_ms)).map_or(*began, |heard| heard.min(*began));
             }
         }
     }

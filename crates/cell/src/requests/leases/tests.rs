@@ -414,6 +414,19 @@ async fn a_handover_shortens_no_lease_that_was_renewed_after_it() {
     }
 }
 
+/// Guarantee S-11: in a rolling restart, leases have grown, and the clients of the last leader are still connecting.
+#[tokio::test(start_paused = true)]
+async fn a_handover_under_long_leases_still_waits_for_a_crowd() {
+    let mut cell = Succession::new();
+    for _ in 0..CROWD {
+        open(&mut cell.state, Principal::anonymous(), OWN_MS);
+    }
+    stall(&cell.leases, &mut cell.state, Duration::from_secs(5)).await;
+    assert!(!cell.lead(Duration::from_secs(6)).await);
+    cell.hand_over();
+    assert!(!cell.lead(Duration::from_secs(30)).await && cell.renews());
+}
+
 /// Guarantee S-10.
 #[tokio::test(start_paused = true)]
 async fn every_limit_counts_once_no_earlier_program_can_lead() {
