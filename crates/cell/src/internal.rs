@@ -15,13 +15,16 @@ use crate::consensus::ReplicaId;
 pub use crate::consul_feed::{ConsulFeed, ConsulMarks, ConsulNews};
 use crate::error::{ProposeError, StartError};
 pub use crate::leader::while_leading;
+pub use crate::membership::Part;
 pub use crate::memory::{Gauge, MemoryUse};
 pub use crate::peers::CheckRenewal;
 pub use crate::policy::{Countdown, Harm, Hindrance, Outlook, Serving};
+pub use crate::raft::is_majority;
 pub use crate::recovery::roll_call::{BackupsEnd, RollCall, roll_call_with_backups};
 use crate::requests::Requests;
 pub use crate::requests::{Respond, Responses};
 use crate::spans::SpanRecorder;
+pub use crate::storage::log::vote_rules::Votes;
 
 /// How long to wait for a new cell to raise its version. After that, a member is probably old or holds it back.
 pub const VERSION_LIMIT: Duration = Duration::from_secs(3);

@@ -32,6 +32,7 @@ pub use change::{Change, ChangeError, MAX_MEMBERS, MAX_VOTERS};
 pub(crate) use folders::end_if_superseded;
 pub(crate) use identify::identify;
 pub(crate) use join::{enter_cell, waits_to_enter};
+pub use participation::Part;
 pub(crate) use participation::Participation;
 pub(crate) use reconcile::reconcile;
 pub(crate) use reconfigure::{Reconfiguration, Standing, raise_version_when_possible, refusal};

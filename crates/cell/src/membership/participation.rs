@@ -18,14 +18,38 @@ use crate::raft::CellRaft;
 use crate::storage::data_folder::Entrance;
 
 /// What a replica takes part in.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "only in `internal`")]
+pub enum Part {
     /// Everything, because it has forgotten nothing that it ever said.
     Full,
     /// Nothing, because other replicas may still count on something that it forgot.
     None(Entrance),
     /// It does not vote, and follows only leaders from this term and number on.
-    Following { term: u64, leader: ReplicaId },
+    Following {
+        /// The term of the leader that has admitted it.
+        term: u64,
+        /// The number of that leader.
+        leader: ReplicaId,
+    },
+}
+
+impl Part {
+    /// Whether it may vote and stand for election.
+    pub fn may_vote(self) -> bool {
+        self == Part::Full
+    }
+
+    /// Whether it may take entries from the leader that has this vote.
+    pub fn may_follow(self, vote: &VoteOf<TypeConfig>) -> bool {
+        match self {
+            Part::Full => true,
+            Part::None(_) => false,
+            Part::Following { term, leader } => {
+                (vote.leader_id.term, vote.leader_id.node_id) >= (term, leader)
+            }
+        }
+    }
 }
 
 /// What this replica takes part in. The service for peers asks here before it passes a message to openraft.
@@ -146,7 +170,8 @@ impl Participation {
     /// Refuses to vote, or to stand for election, until this replica is a full member.
     pub(crate) fn check_voting(&self) -> Result<(), Status> {
         self.note_call();
-        match self.is_full() {
+        let may_vote = self.part.lock().may_vote();
+        match may_vote {
             true => self.check_is_original(),
             false => Err(Status::unavailable("this replica has not joined its cell yet and does not vote")),
         }
@@ -166,12 +191,11 @@ impl Participation {
     /// Also refuses a leader that is older than the one that has let this replica start with an empty log.
     pub(crate) fn check_leader(&self, vote: &VoteOf<TypeConfig>) -> Result<(), Status> {
         self.check_following()?;
-        let theirs = (vote.leader_id().term, vote.leader_id().node_id);
-        match *self.part.lock() {
-            Part::Following { term, leader } if theirs < (term, leader) => Err(Status::unavailable(
+        match self.part.lock().may_follow(vote) {
+            true => Ok(()),
+            false => Err(Status::unavailable(
                 "this replica started with an empty log under a later leader and refuses earlier ones",
             )),
-            _ => Ok(()),
         }
     }
 

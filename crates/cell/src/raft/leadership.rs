@@ -23,7 +23,7 @@ pub struct Leadership {
 }
 
 /// Whether these replicas are a majority. While the members change, they must be a majority of both sets.
-pub(crate) fn is_majority(membership: &Membership<ReplicaId, Member>, of: &BTreeSet<ReplicaId>) -> bool {
+pub fn is_majority(membership: &Membership<ReplicaId, Member>, of: &BTreeSet<ReplicaId>) -> bool {
     let sets = membership.get_joint_config();
     sets.iter().all(|voters| voters.intersection(of).count() * 2 > voters.len())
 }

@@ -37,7 +37,7 @@ const FORMAT: u32 = 1;
 const MAX_BYTES: u64 = 4096;
 
 /// How a replica with an empty folder joins its cell.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "released")]
 pub enum Entrance {
     /// It starts a new cell together with others, unless it finds out that the cell already exists.

@@ -12,6 +12,7 @@ mod segment;
 mod witness;
 mod lineage;
 mod control;
+pub(crate) mod vote_rules;
 mod tail;
 mod reader;
 mod spares;

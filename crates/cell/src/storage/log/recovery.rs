@@ -15,6 +15,7 @@ use super::record::{Header, Kind};
 use super::segment::{self, Found, PAGE_BYTES, Scanner, Segment, segment_name, sequence_of};
 use super::spares::Spares;
 use super::tail::{Place, Tail};
+use super::vote_rules::Votes;
 use super::{Identity, LogError, witness};
 use crate::storage::disk::{self, Access, Disk};
 
@@ -182,7 +183,7 @@ impl Recovered {
     /// A log of which no segment has been read yet.
     fn new(control: Control) -> Self {
         let mut tail = Tail::default();
-        (tail.vote, tail.vote_on_disk) = (control.data.vote, control.data.vote);
+        tail.votes = Votes { given: control.data.vote, on_disk: control.data.vote };
         Self { tail, control, active: None, retired: Vec::new(), committed: 0 }
     }
 

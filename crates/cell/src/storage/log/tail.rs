@@ -17,6 +17,7 @@ use super::control::Vote;
 use super::lineage::{Run, Span};
 use super::record::{Entry, LogId, weight};
 use super::segment::Segment;
+use super::vote_rules::Votes;
 use crate::consensus::TypeConfig;
 
 /// A follower that lacks more entries than this is seconds behind, and gets them from the disk.
@@ -120,10 +121,7 @@ pub(super) struct Tail {
     appended_bytes: u64,
     pub(super) purged: Option<LogId>,
     pub(super) committed: Option<LogId>,
-    /// The current vote.
-    pub(super) vote: Option<Vote>,
-    /// The vote on disk, which is the current one or a later one.
-    pub(super) vote_on_disk: Option<Vote>,
+    pub(super) votes: Votes,
     pub(super) segments: BTreeMap<u64, Arc<Segment>>,
     /// Whether the start left out the oldest segments, whose entries are not purged yet.
     pub(super) has_unread_segments: bool,

@@ -21,18 +21,18 @@ use tokio::time::Instant;
 
 use super::Log;
 use super::control::Vote;
-use super::tail::{Job, Tail};
+use super::tail::Job;
 use super::writer::{WriteError, Writer};
 
 impl Log {
     /// The latest vote that this replica has given. It changes before anybody else learns of it.
     pub(crate) fn vote(&self) -> Option<Vote> {
-        self.shared.tail.lock().vote
+        self.shared.tail.lock().votes.given
     }
 
     /// Whether [`Log::prepare_vote`] would return at once.
     pub(crate) fn has_prepared(&self, vote: &Vote) -> bool {
-        self.shared.tail.lock().is_prepared(vote)
+        self.shared.tail.lock().votes.is_prepared(vote)
     }
 
     /// Returns once `vote` is durable: a replica that starts from this disk would behave as if it had cast
@@ -50,8 +50,7 @@ impl Log {
     pub(super) async fn give_vote(&self, vote: &Vote) -> io::Result<()> {
         {
             let mut tail = self.shared.tail.lock();
-            if tail.failed.is_none() && tail.queued_bytes == 0 && tail.is_prepared(vote) {
-                tail.vote = Some(*vote);
+            if tail.failed.is_none() && tail.queued_bytes == 0 && tail.votes.give_if_prepared(vote) {
                 return Ok(());
             }
         }
@@ -65,27 +64,16 @@ impl Log {
     }
 }
 
-impl Tail {
-    /// Whether the disk has this vote or a later one. That a leader was elected needs no sync, because a
-    /// replica that restarts waits to hear from a leader in any case.
-    pub(super) fn is_prepared(&self, vote: &Vote) -> bool {
-        self.vote_on_disk.is_some_and(|on_disk| {
-            let order = |vote: &Vote| (vote.leader_id.term, vote.leader_id.node_id);
-            order(&on_disk) >= order(vote)
-        })
-    }
-}
-
 impl Writer {
     /// Everything that was appended before is on disk.
     pub(super) fn prepare(&mut self, vote: &Vote) -> Result<(), WriteError> {
-        if planted::is(Bug::ForgottenVote) || self.shared.tail.lock().is_prepared(vote) {
+        if planted::is(Bug::ForgottenVote) || self.shared.tail.lock().votes.is_prepared(vote) {
             return Ok(());
         }
         self.write_vote(Some(*vote))?;
         // Another election has begun. It needs the prepared vote for as long as the last one did.
         self.unsettled = None;
-        self.shared.tail.lock().vote_on_disk = Some(*vote);
+        self.shared.tail.lock().votes.on_disk = Some(*vote);
         Ok(())
     }
 
@@ -102,7 +90,7 @@ impl Writer {
     /// How long to wait before the vote that was really given has to be recorded in both pages. `None` if it
     /// has been.
     pub(super) fn settles_in(&mut self) -> Option<Duration> {
-        let is_exact = self.control.data.vote == self.shared.tail.lock().vote;
+        let is_exact = self.control.data.vote == self.shared.tail.lock().votes.given;
         if self.control.is_complete() && (is_exact || planted::is(Bug::ForgottenVote)) {
             self.unsettled = None;
             return None;
@@ -114,12 +102,7 @@ impl Writer {
 
     /// Takes the next step towards that, which needs one sync.
     pub(super) fn settle_vote(&mut self) -> Result<(), WriteError> {
-        let given = {
-            let mut tail = self.shared.tail.lock();
-            // If a later vote is given from here on, that one is written first.
-            tail.vote_on_disk = tail.vote;
-            tail.vote
-        };
+        let given = self.shared.tail.lock().votes.begin_settling();
         if self.control.data.vote == given || planted::is(Bug::ForgottenVote) {
             return Ok(self.control.complete()?);
         }

@@ -269,7 +269,7 @@ impl Writer {
                 self.flush()?;
                 self.prepare(vote)?;
                 if *is_given {
-                    self.shared.tail.lock().vote = Some(*vote);
+                    self.shared.tail.lock().votes.given = Some(*vote);
                 }
                 if let Some(done) = done.take() {
                     let _ = done.send(Ok(()));

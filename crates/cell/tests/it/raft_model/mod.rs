@@ -1,0 +1,143 @@
+//! The departures from Raft as one small model, explored whole (guarantees G-1, G-2, G-21). docs/raft.md describes it.
+
+mod rules;
+mod state;
+mod steps;
+
+use std::time::Instant;
+
+use stateright::{Checker, HasDiscoveries, Model, Property};
+
+use self::rules::{Part, Set};
+use self::state::{Bound, Content, State};
+use self::steps::{Bug, Rules, Step};
+
+const NOTHING_LOST: &str = "no acknowledged entry is replaced (G-1)";
+const NOTHING_STALE: &str = "no leader answers a read with an index before an acknowledged entry (G-2)";
+
+struct Cell {
+    rules: Rules,
+    bound: Bound,
+}
+
+impl Model for Cell {
+    type State = State;
+    type Action = Step;
+
+    fn init_states(&self) -> Vec<State> {
+        vec![State::first(self.bound)]
+    }
+
+    fn actions(&self, state: &State, steps: &mut Vec<Step>) {
+        self.rules.possible(state, steps);
+    }
+
+    fn next_state(&self, state: &State, step: Step) -> Option<State> {
+        let mut next = state.clone();
+        self.rules.take(&mut next, step);
+        Some(next)
+    }
+
+    /// Those that hold only sometimes show that the bound lets each mechanism act.
+    fn properties(&self) -> Vec<Property<Self>> {
+        let mut properties = vec![
+            Property::always(NOTHING_LOST, |_, state: &State| !state.has_lost_entry),
+            Property::always(NOTHING_STALE, |cell: &Cell, state: &State| {
+                state.leaders().all(|(id, leader, lead)| {
+                    !state.is_stale(lead) || !cell.rules.answers_read(id, leader, lead)
+                })
+            }),
+            Property::sometimes("a follower confirms a deposed leader", |_, state: &State| {
+                state.leaders().any(|(.., lead)| lead.confirmed != Set::default())
+            }),
+        ];
+        if self.bound.prepared_votes > 0 {
+            properties.push(Property::sometimes("a vote on disk is lowered", |_, state: &State| {
+                state
+                    .replicas
+                    .iter()
+                    .any(|replica| replica.settling.is_some_and(|lower| lower < replica.folder.vote))
+            }));
+        }
+        if self.bound.changes > 0 {
+            properties.push(Property::sometimes(
+                "a new leader inherits a joint change",
+                |_, state: &State| {
+                    state.leaders().any(|(_, leader, _)| {
+                        leader
+                            .all_voters()
+                            .next()
+                            .is_some_and(|(voters, by)| voters.is_joint() && by != leader.votes.given)
+                    })
+                },
+            ));
+        }
+        if self.bound.lost_folders > 0 {
+            properties.push(Property::sometimes("a readmitted replica leads", |_, state: &State| {
+                state.leaders().any(|(id, leader, _)| {
+                    leader.part == Part::Full
+                        && leader.log().iter().any(|entry| entry.content == Content::Admission(id))
+                })
+            }));
+        }
+        properties
+    }
+}
+
+const NONE: Bound =
+    Bound { elections: 0, writes: 0, prepared_votes: 0, crashes: 0, changes: 0, lost_folders: 0 };
+const ELECTION: Bound = Bound { elections: 1, writes: 1, ..NONE };
+
+const SMALL: &[Bound] = &[
+    Bound { elections: 2, writes: 1, prepared_votes: 2, crashes: 2, ..NONE },
+    Bound { elections: 2, changes: 1, ..NONE },
+    Bound { elections: 1, prepared_votes: 1, crashes: 1, changes: 1, ..NONE },
+    Bound { lost_folders: 1, ..ELECTION },
+];
+
+/// For `cargo xtask test --full`.
+const LARGE: &[Bound] = &[
+    Bound { elections: 3, writes: 1, prepared_votes: 2, crashes: 2, ..NONE },
+    Bound { elections: 2, writes: 1, prepared_votes: 1, crashes: 1, changes: 1, ..NONE },
+    Bound { elections: 2, lost_folders: 1, ..NONE },
+    Bound { elections: 1, writes: 0, prepared_votes: 1, crashes: 1, changes: 1, lost_folders: 1 },
+];
+
+/// Guarantees G-1, G-2, G-21: in every order of events.
+#[test]
+fn the_departures_from_raft_are_safe() {
+    let is_full = std::env::var_os("BRAMAH_FULL_TESTS").is_some();
+    for &bound in if is_full { LARGE } else { SMALL } {
+        let began = Instant::now();
+        let checker = Cell { rules: Rules(None), bound }.checker();
+        let checked = checker.finish_when(HasDiscoveries::AnyFailures).threads(2).spawn_dfs().join();
+        checked.assert_properties();
+        println!("{bound:?}: {} states in {:.0?}", checked.unique_state_count(), began.elapsed());
+    }
+}
+
+#[test]
+fn a_bug_in_each_departure_is_found() {
+    for (bug, bound, property) in [
+        (Bug::VoteIgnoresLog, ELECTION, NOTHING_LOST),
+        (Bug::DeposedLeaderRead, ELECTION, NOTHING_STALE),
+        (Bug::ForgottenVote, Bound { crashes: 1, ..ELECTION }, NOTHING_LOST),
+        (Bug::SettledVoteStaysPrepared, Bound { crashes: 1, prepared_votes: 1, ..ELECTION }, NOTHING_LOST),
+        (Bug::MinorityConfirmsRead, ELECTION, NOTHING_STALE),
+        (Bug::OutdatedVotersConfirmRead, Bound { changes: 1, ..ELECTION }, NOTHING_STALE),
+        (Bug::EmptiedReplicaVotes, Bound { lost_folders: 1, ..ELECTION }, NOTHING_LOST),
+        (
+            Bug::ReadmittedFollowsAnyLeader,
+            Bound { elections: 1, changes: 1, lost_folders: 1, ..NONE },
+            NOTHING_STALE,
+        ),
+        (Bug::EarlierFolderVotes, Bound { elections: 1, lost_folders: 1, ..NONE }, NOTHING_STALE),
+    ] {
+        let checker = Cell { rules: Rules(Some(bug)), bound }.checker();
+        let checked = checker.finish_when(HasDiscoveries::AllOf([property].into())).spawn_bfs().join();
+        let path = checked
+            .discovery(property)
+            .unwrap_or_else(|| panic!("with {bug:?}, it still holds that {property}"));
+        println!("{bug:?}: {:?}", path.into_actions());
+    }
+}
