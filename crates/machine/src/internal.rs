@@ -12,7 +12,8 @@ pub use crate::cells::map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountSt
 pub use crate::cells::timeline::{BeginTimeline, Timelines};
 pub use crate::command::prefix_quota::{SetPrefixQuota, quotas};
 pub use crate::command::{
-    OpenOption, RecordLapses, RevokeSession, SetSpare, is_revoked, lapse_of, lapses, spares, standbys,
+    OpenOption, RecordLapses, RemoveUnusedService, RevokeSession, SetSpare, is_revoked, is_unused_service,
+    lapse_of, lapses, spares, standbys,
 };
 pub use crate::encoding::batch::{
     LogEntry, append_to_run, check_requests, decode_outcomes, decode_requests, decode_responses,

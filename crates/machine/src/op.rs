@@ -4,7 +4,7 @@ use crate::capacity::SetCapacity;
 use crate::cells::timeline::BeginTimeline;
 use crate::command::map_change::WriteMap;
 use crate::command::prefix_quota::SetPrefixQuota;
-use crate::command::{Command, RaiseVersion, RecordLapses, RevokeSession, SetSpare};
+use crate::command::{Command, RaiseVersion, RecordLapses, RemoveUnusedService, RevokeSession, SetSpare};
 use crate::consul;
 use crate::mirror::{MirrorCommand, NoteProgress};
 use crate::state::{LiftFence, Move, NoteMembers};
@@ -37,4 +37,5 @@ pub(crate) enum Op<C = Command> {
     NoteMembers(NoteMembers),
     Consul(Box<consul::Call>),
     SetPrefixQuota(Box<SetPrefixQuota>),
+    RemoveUnusedService(RemoveUnusedService),
 }

@@ -180,6 +180,7 @@ impl State {
             | Op::SetSpare(_)
             | Op::NoteMembers(_)
             | Op::SetPrefixQuota(_)
+            | Op::RemoveUnusedService(_)
             | Op::Consul(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
@@ -449,8 +450,10 @@ impl State {
             | Op::LiftFence(_) => Ok(()),
             Op::NoteMembers(_) | Op::Consul(_) if self.version >= crate::version::EMBARGO_VERSION => Ok(()),
             Op::NoteMembers(_) | Op::Consul(_) => Err(Refusal::invalid("this command needs cell version 7")),
-            Op::SetPrefixQuota(_) if self.version >= SHARING_VERSION => Ok(()),
-            Op::SetPrefixQuota(_) => Err(Refusal::invalid("this command needs cell version 8")),
+            Op::SetPrefixQuota(_) | Op::RemoveUnusedService(_) if self.version >= SHARING_VERSION => Ok(()),
+            Op::SetPrefixQuota(_) | Op::RemoveUnusedService(_) => {
+                Err(Refusal::invalid("this command needs cell version 8"))
+            }
         }
     }
 
@@ -489,6 +492,10 @@ impl State {
             }
             Op::SetPrefixQuota(set) => {
                 set.apply(self)?;
+                Reply::DONE
+            }
+            Op::RemoveUnusedService(remove) => {
+                remove.apply(self, caller, events)?;
                 Reply::DONE
             }
             Op::LiftFence(lift) => {

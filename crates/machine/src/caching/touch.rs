@@ -103,6 +103,8 @@ impl<'a> Collector<'a> {
             Op::Mirror(command) => command.touched().iter().for_each(|path| self.attempt(path, true, None)),
             // `decode_touching` puts the transaction of an edit in its place.
             Op::Consul(_) => {}
+            // It puts a deletion by the superuser there.
+            Op::RemoveUnusedService(_) => {}
             Op::MalformedMirror
             | Op::SetCapacity(_)
             | Op::NameHistory { .. }

@@ -38,6 +38,7 @@ mod confirm_answers;
 mod declare_cache;
 mod lapse;
 mod spare;
+mod unused_service;
 pub(crate) mod map_change;
 #[allow(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs, reason = "internal")]
 pub(crate) mod consul;
@@ -58,6 +59,7 @@ pub use set_acl::{SetAcl, SetQuota};
 pub use set_contents::{MAX_CONTENTS_BYTES, SetContents};
 pub use spare::{SetSpare, spares, standbys};
 pub use txn::{Comparison, Guard, Txn, TxnOperation};
+pub use unused_service::{RemoveUnusedService, is_unused_service};
 
 use crate::keyspace::Call;
 use crate::sessions::session::Identity;

@@ -18,6 +18,7 @@ use crate::command::{Command, MAX_CONTENTS_BYTES, OpenOption, Request};
 use crate::encoding::conditions::Conditions;
 use crate::encoding::tagged::{self, Tagged};
 use crate::keyspace::{MAX_LARGE_CALL_BYTES, Operation};
+use crate::names::principal::Principal;
 use crate::op::Op;
 use crate::results::outcome::Outcome;
 use crate::results::response::{Response, Stored};
@@ -411,6 +412,10 @@ pub fn decode_touching(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
                 if let crate::consul::Operation::Edit(edit) = &call.operation {
                     touching.push(Request { command: edit.command(), ..request });
                 }
+            }
+            Some(Op::RemoveUnusedService(remove)) => {
+                let identity = Identity::sessionless(Principal::superuser(), None);
+                touching.push(Request { identity, command: remove.command() });
             }
             Some(
                 Op::SetCapacity(_)

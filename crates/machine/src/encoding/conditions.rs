@@ -159,6 +159,7 @@ impl State {
             | Op::SetSpare(_)
             | Op::NoteMembers(_)
             | Op::SetPrefixQuota(_)
+            | Op::RemoveUnusedService(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => Ok(()),

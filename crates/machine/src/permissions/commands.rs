@@ -30,6 +30,7 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::SetSpare(_)
         | Op::NoteMembers(_)
         | Op::SetPrefixQuota(_)
+        | Op::RemoveUnusedService(_)
         | Op::NoteProgress(_)
         | Op::Move(_)
         | Op::LiftFence(_)
@@ -49,6 +50,7 @@ pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
         | Op::SetSpare(_)
         | Op::NoteMembers(_)
         | Op::SetPrefixQuota(_)
+        | Op::RemoveUnusedService(_)
         | Op::NoteProgress(_)
         | Op::Move(_)
         | Op::LiftFence(_) => Ok(()),
@@ -146,6 +148,7 @@ impl Permissions<'_> {
             | Op::SetSpare(_)
             | Op::NoteMembers(_)
             | Op::SetPrefixQuota(_)
+            | Op::RemoveUnusedService(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => Ok(()),
@@ -169,6 +172,7 @@ impl Permissions<'_> {
             | Op::SetSpare(_)
             | Op::NoteMembers(_)
             | Op::SetPrefixQuota(_)
+            | Op::RemoveUnusedService(_)
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => self.permit_op(op),

@@ -106,6 +106,7 @@ impl State {
         match op {
             Op::Plain(_) if self.owns_everything() => Ok(()),
             Op::Plain(command) => self.check_paths(command, session),
+            Op::RemoveUnusedService(remove) => self.check_ownership(&Op::Plain(remove.command()), None),
             // These decide who owns a path, and keep mounts and mirrors apart by themselves.
             Op::WriteMap(_) | Op::Mirror(_) => Ok(()),
             Op::MalformedMirror

@@ -125,6 +125,7 @@ fn without_secret(encoded: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
         | Op::SetSpare(_)
         | Op::NoteMembers(_)
         | Op::SetPrefixQuota(_)
+        | Op::RemoveUnusedService(_)
         | Op::Consul(_)
         | Op::NoteProgress(_)
         | Op::LiftFence(_) => return Ok(None),

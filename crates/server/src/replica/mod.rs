@@ -3,6 +3,7 @@
 
 mod config;
 mod threads;
+mod unused_services;
 mod services;
 mod server;
 mod in_place;

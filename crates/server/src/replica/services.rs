@@ -150,6 +150,7 @@ impl Services {
         sources.etcd_port = for_etcd.and_then(|(_, it)| it.local_address().ok()).map_or(0, |it| it.port());
         let spawn = |name, task: BoxFuture<'static, ()>| drop(tokio::spawn(cell.supervise(name, task)));
         spawn("events", cell.dispatch_events().boxed());
+        spawn("unused services", super::unused_services::remove_oldest(cell.clone()).boxed());
         spawn("token keys", Arc::clone(&identity.keys).follow().boxed());
         spawn("shared settings", Arc::clone(&sources.settings).follow().boxed());
         spawn("warnings", sources.warnings.clone().log().boxed());

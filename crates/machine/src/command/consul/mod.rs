@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::command::is_unused_service;
 use crate::command::{Command, Delete, SetContents, Txn, TxnOperation};
 use crate::consul::{
     Edit, Error, FileEdit, Limits, MAX_SESSIONS, Operation, ROOT, Reply, Session, Step, Subject, Table, Verb,
@@ -13,7 +14,7 @@ use crate::results::outcome::Refusal;
 use crate::results::stat::NodeKind;
 use crate::state::State;
 use crate::tree::event::{Change, Event};
-use crate::tree::node::{Kind, Node};
+use crate::tree::node::Node;
 use crate::tree::quota::{Claim, Usage};
 use crate::version::{ACCESS_VERSION, FLEET_VERSION, SHARING_VERSION};
 
@@ -27,14 +28,8 @@ pub fn table(state: &State) -> Option<&Arc<Table>> {
 
 /// Whether the API has created this directory for a service that is gone, and nobody has given it ACLs or a quota.
 pub fn is_abandoned(state: &State, directory: &Path) -> bool {
-    let parent = directory.parent().and_then(|parent| state.node(&parent));
-    let is_plain = |(node, parent): (&Node, &Node)| {
-        node.kind == Kind::Directory { children: 0 } && node.acl == parent.acl
-    };
-    state.node(directory).zip(parent).is_some_and(is_plain)
+    is_unused_service(state, directory)
         && table(state).is_some_and(|table| table.attachment(directory).is_some())
-        && !state.tree.quotas.table.contains_key(directory)
-        && state.lock(directory).is_none()
 }
 
 /// What a principal may do with the table.

@@ -90,6 +90,7 @@ impl Request {
             | Op::SetSpare(_)
             | Op::NoteMembers(_)
             | Op::SetPrefixQuota(_)
+            | Op::RemoveUnusedService(_)
             | Op::Consul(_)
             | Op::NoteProgress(_)
             | Op::Move(_)

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::capacity::SetCapacity;
 use crate::cells::timeline::BeginTimeline;
 use crate::command::prefix_quota::SetPrefixQuota;
-use crate::command::{RecordLapses, RevokeSession, SetSpare};
+use crate::command::{RecordLapses, RemoveUnusedService, RevokeSession, SetSpare};
 use crate::consul;
 use crate::mirror::NoteProgress;
 use crate::op::Op;
@@ -77,6 +77,10 @@ impl Tagged for SetPrefixQuota {
     const TAG: u32 = 11;
 }
 
+impl Tagged for RemoveUnusedService {
+    const TAG: u32 = 12;
+}
+
 type Decoder = fn(&[u8]) -> Result<Op, String>;
 
 /// The commands that this binary knows. Each row is `(T::TAG, |bytes| arguments(bytes).map(Op::…))`.
@@ -92,6 +96,7 @@ const COMMANDS: &[(u32, Decoder)] = &[
     (NoteMembers::TAG, |bytes| arguments(bytes).map(Op::NoteMembers)),
     (consul::Call::TAG, |bytes| arguments(bytes).map(|call| Op::Consul(Box::new(call)))),
     (SetPrefixQuota::TAG, |bytes| arguments(bytes).map(|set| Op::SetPrefixQuota(Box::new(set)))),
+    (RemoveUnusedService::TAG, |bytes| arguments(bytes).map(Op::RemoveUnusedService)),
     #[cfg(test)]
     (tests::Probe::TAG, |bytes| {
         arguments(bytes).map(|tests::Probe(it)| Op::SetCapacity(SetCapacity::decode(it)))

@@ -537,3 +537,28 @@ async fn watchers_follow_a_cell_that_was_founded_again() {
     })
     .await;
 }
+
+/// Guarantee R-2: services with generated names do not fill the cell.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_newest_directories_without_instances_stay() {
+    let cell = cell().await;
+    let client = &cell.clients[0];
+    let exists = async |name: &str| client.stat(format!("/services/{name}")).await.is_ok();
+    in_long_time(async {
+        let _used = client.registry().register("used", "one", here(1)).await.unwrap();
+        for name in ["oldest", "old"] {
+            client.registry().register(name, "one", here(1)).await.unwrap().deregister().await;
+        }
+        let mut creating = JoinSet::new();
+        for number in 0..999 {
+            let client = client.clone();
+            creating.spawn(async move { client.mkdir(format!("/services/job-{number}")).await.unwrap() });
+        }
+        creating.join_all().await;
+        while exists("oldest").await {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        assert!(exists("old").await && exists("used").await);
+    })
+    .await;
+}
