@@ -48,14 +48,22 @@ pub(crate) fn is_taken(address: SocketAddr) -> bool {
     bound.is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
 }
 
+fn is_load_balancer(worker: &Worker, client: SocketAddr) -> bool {
+    worker
+        .shared
+        .options
+        .proxy_protocol_from
+        .iter()
+        .any(|network| network.contains(&client.ip().to_canonical()))
+}
+
 /// Where a connection comes from. A load balancer that the proxy trusts must tell that.
 async fn ends_of(worker: &Worker, tcp: &mut TcpStream, client: SocketAddr) -> Option<Ends> {
-    let (shared, own) = (&worker.shared, Ends { client, server: tcp.local_addr().ok()? });
-    if !shared.options.proxy_protocol_from.iter().any(|network| network.contains(&client.ip().to_canonical()))
-    {
+    let own = Ends { client, server: tcp.local_addr().ok()? };
+    if !is_load_balancer(worker, client) {
         return Some(own);
     }
-    let told = tokio::time::timeout(shared.settings.times.head, proxy_protocol::receive(tcp, own))
+    let told = tokio::time::timeout(worker.shared.settings.times.head, proxy_protocol::receive(tcp, own))
         .await
         .ok()
         .flatten();
@@ -158,14 +166,21 @@ impl Acceptor {
             return;
         };
         self.worker.counts().connections.fetch_add(1, Relaxed);
-        // This fails if the client is gone already, and then reading from it fails too.
-        let _ = tcp.set_nodelay(true);
         let (worker, router) = (Arc::clone(&self.worker), Arc::clone(&self.router));
         let slot = ConnectionSlot { _permit: permit, _alive: alive };
         tokio::spawn(async move {
-            let Some(ends) = ends_of(&worker, &mut tcp, client).await else { return };
             let listener = &worker.shared.options.listeners[index];
             let tls = matches!(listener, Listener::Tls(_)).then(|| worker.shared.tls.acceptor()).flatten();
+            if worker.shared.settings.mode == Mode::Http && !matches!(listener, Listener::Tcp(..)) {
+                // HTTP has no use for the proxy's own address, which takes a system call.
+                let client = match is_load_balancer(&worker, client) {
+                    true => ends_of(&worker, &mut tcp, client).await.map(|ends| ends.client),
+                    false => Some(client),
+                };
+                let Some(client) = client else { return };
+                return connection::serve(worker, router, tcp, client, tls, slot).await;
+            }
+            let Some(ends) = ends_of(&worker, &mut tcp, client).await else { return };
             let route = match listener {
                 Listener::Tcp(_, name) => router.find_tcp(name).or_else(|| {
                     worker.counts().no_instance.fetch_add(1, Relaxed);
@@ -176,9 +191,6 @@ impl Acceptor {
                     );
                     None
                 }),
-                _ if worker.shared.settings.mode == Mode::Http => {
-                    return connection::serve(worker, router, tcp, ends.client, tls, slot).await;
-                }
                 _ => router.only(),
             };
             if let Some(route) = route {

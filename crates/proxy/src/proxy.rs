@@ -322,9 +322,13 @@ impl Sockets {
             });
         }
         let given = options.clone();
-        let listen = |address| match given.inherited_at(address) {
-            Some(socket) => socket.set_nonblocking(true).and_then(|()| socket.try_clone()),
-            None => acceptor::listen(address),
+        let listen = |address| {
+            let socket = match given.inherited_at(address) {
+                Some(socket) => socket.set_nonblocking(true).and_then(|()| socket.try_clone()),
+                None => acceptor::listen(address),
+            }?;
+            // Each connection inherits this.
+            socket2::SockRef::from(&socket).set_tcp_nodelay(true).map(|()| socket)
         };
         let sockets = options
             .listeners

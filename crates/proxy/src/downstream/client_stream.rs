@@ -259,6 +259,11 @@ impl AsyncWrite for ClientStream {
         if this.state.begins_rest() && this.is_between_requests() {
             return Poll::Ready(Ok(()));
         }
+        let is_plain = matches!(this.stream, Stream::Plain(_));
+        if is_plain && this.state.is_client_done() && this.prefix.is_empty() && this.is_between_requests() {
+            // There will be nothing to discard, so closing the socket is enough.
+            return Poll::Ready(Ok(()));
+        }
         if this.closing.is_none() {
             ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;
         }

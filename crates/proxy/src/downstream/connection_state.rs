@@ -33,6 +33,8 @@ pub(crate) struct ConnectionState {
     /// Whether the connection must end with a reset, because the client would take an orderly end for the end of an
     /// answer.
     must_reset: AtomicBool,
+    /// Whether a request without a body has said `Connection: close`, so that nothing may follow it (RFC 9112 §9.6).
+    is_client_done: AtomicBool,
     held: HeldAnswers,
     /// For how many nanoseconds the client may take nothing, by the routes of its answers; 0 before the first.
     stall_limit: AtomicU64,
@@ -150,6 +152,7 @@ impl ConnectionState {
             refused_from: AtomicU64::new(u64::MAX),
             framing_error: AtomicU8::new(0),
             must_reset: AtomicBool::new(false),
+            is_client_done: AtomicBool::new(false),
             held: HeldAnswers::new(now),
             stall_limit: AtomicU64::new(0),
             tunnel: AtomicBool::new(false),
@@ -355,6 +358,14 @@ impl ConnectionState {
 
     pub(crate) fn is_tunnel(&self) -> bool {
         self.tunnel.load(Relaxed)
+    }
+
+    pub(crate) fn note_last_request(&self) {
+        self.is_client_done.store(true, Relaxed);
+    }
+
+    pub(crate) fn is_client_done(&self) -> bool {
+        self.is_client_done.load(Relaxed)
     }
 
     pub(crate) fn must_reset(&self) -> bool {

@@ -36,6 +36,9 @@ use crate::worker::Worker;
 /// What HTTP/2 begins with.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
+/// Room for a usual request, so that it takes one system call.
+const FIRST_READ: usize = 2_048;
+
 /// Serves a connection to its end.
 pub(crate) async fn serve(
     worker: Arc<Worker>,
@@ -110,13 +113,13 @@ async fn open(worker: &Worker, tcp: TcpStream, tls: Option<TlsAcceptor>) -> Opti
         return Some((stream, Vec::new(), is_h2));
     }
     let mut prefix = Vec::new();
-    let mut buffer = [0; PREFACE.len()];
     while PREFACE.starts_with(&prefix) && prefix.len() < PREFACE.len() {
-        let room = PREFACE.len() - prefix.len();
-        let count = stream.read(&mut buffer[..room]).await.ok().filter(|count| *count > 0)?;
-        prefix.extend_from_slice(&buffer[..count]);
+        // Waiting first keeps a silent connection from holding the buffer.
+        stream.tcp().readable().await.ok()?;
+        prefix.reserve(FIRST_READ);
+        stream.read_buf(&mut prefix).await.ok().filter(|count| *count > 0)?;
     }
-    let is_h2 = prefix == PREFACE;
+    let is_h2 = prefix.starts_with(PREFACE);
     Some((stream, prefix, is_h2))
 }
 

@@ -24,6 +24,7 @@ use super::response_body::{Recipient, RelayedBody, ResponseBody, is_failure_of_g
 use super::{affinity, compression, routing, tunnel};
 use crate::access_log;
 use crate::message::head::{self, Host, PresentHeaders};
+use crate::message::header;
 use crate::message::origin::{CLIENT_SUBJECT, Forwarded};
 use crate::routing::active_route::ActiveRoute;
 use crate::settings::{HashBy, UpstreamHttp};
@@ -50,6 +51,9 @@ pub(crate) fn handle(
     if !body.is_end_stream() {
         // hyper may hold a part of the body even after the answer.
         client.state.set_rests_at_once(false);
+    } else if head.headers.get(http::header::CONNECTION).is_some_and(|value| header::contains(value, "close"))
+    {
+        client.state.note_last_request();
     }
     // The future of an `async fn` would hold the request twice, and hyper copies the future.
     async move {
