@@ -78,7 +78,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
   dependent            check a new crate that gets the last commit from a git URL, without our lock file
   bench --peer etcd    run Bramah and etcd alternately on this machine, and compare them
                          --suite NAME files (the default), locks, http, go for the Go clients, etcd for its protocol at both,
-                                      or lan for round trips of 1 ms and syncs of 2 ms
+                                      lan for round trips of 1 ms and syncs of 2 ms, or secure for mutual TLS and permissions
                          --quick      only write_1, write_256, read_256 and counter_64, in less than five minutes
                          --only KEY   one measurement, named as in the table; may be repeated
                          --seconds S  duration of each measurement (10; with --quick 5)
@@ -140,6 +140,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --agents N   number of agents (10,000), each with 17.2 instances on average
                          --seconds S  duration of each measurement (20); also --quick and --json
   bench --suite bulk   the latency of small writes after loading 1.5 GB, and while a follower is replaced; also --json
+                         --only PART  all_on_disk, or leader_on_disk or follower_on_disk with the others in /dev/shm
   bench --suite instructions  count the instructions of all replicas with callgrind; also --only KEY, --seconds S (10) and --json
   bench … --record     put the results into docs/figures.json, and from there into the README and the manual
   bench … --program PATH  measure an existing program, instead of building one with the profile `measure`
@@ -155,7 +156,10 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --from COMMIT   release to begin with, built below the target folder (the last release)
                          --program PATH  an existing program to begin with, instead of building one
   soak [--minutes M]   run three replicas under full load without faults, and watch elections, memory and disk
-                         --minutes M  duration (10)
+                         --minutes M  duration (10, or 60 with --churn)
+                         --churn      create and end things of all kinds under new names, and check that nothing keeps growing
+                         --rounds N   with --churn: how many of each kind, unless fewer fit into the time (1000000)
+                         --picture F  with --churn: draw the sizes into this SVG file
                          --program P  an existing `bramah` instead of building one
                          --json       print one JSON object on one line at the end
   storm [--minutes M]  simulate cells under faults on all cores, one process for each seed, and check every answer

@@ -11,6 +11,10 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 
+/// The allocator of the released program, whose agents a benchmark runs in this one.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     xtask::exit_code(run(lexopt::Parser::from_env()))
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use bramah_client::transport::Transport;
 use bramah_etcd::keyspace::KeyRange;
 use bramah_etcd::methods::{self, Typed};
 use bramah_etcd::pb::compare::{CompareTarget, TargetUnion};
@@ -23,9 +24,14 @@ const LEASE_SECONDS: i64 = 86_400;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The address of the leader among `addresses`.
-pub(crate) async fn leader(addresses: &[String], names: &Arc<Names>) -> Result<String, String> {
+pub(crate) async fn leader(
+    transport: &Arc<dyn Transport>,
+    addresses: &[String],
+    names: &Arc<Names>,
+) -> Result<String, String> {
     for address in addresses {
-        let status = Etcd::at(address, Arc::clone(names)).call(methods::STATUS, &pb::Empty {}).await;
+        let status =
+            Etcd::at(transport, address, Arc::clone(names)).call(methods::STATUS, &pb::Empty {}).await;
         if status.is_ok_and(|status| status.header.is_some_and(|header| header.member_id == status.leader)) {
             return Ok(address.clone());
         }
@@ -36,14 +42,15 @@ pub(crate) async fn leader(addresses: &[String], names: &Arc<Names>) -> Result<S
 /// A connection that is made for the first call, and again after it has failed. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Etcd {
+    transport: Arc<dyn Transport>,
     address: Arc<str>,
     client: Arc<Mutex<Option<Arc<Client>>>>,
     names: Arc<Names>,
 }
 
 impl Etcd {
-    pub(crate) fn at(address: &str, names: Arc<Names>) -> Self {
-        Self { address: address.into(), client: Arc::default(), names }
+    pub(crate) fn at(transport: &Arc<dyn Transport>, address: &str, names: Arc<Names>) -> Self {
+        Self { transport: Arc::clone(transport), address: address.into(), client: Arc::default(), names }
     }
 
     /// Connects, unless that is done.
@@ -53,7 +60,7 @@ impl Etcd {
         }
         let failed = |why: String| format!("cannot reach etcd at {}: {why}", self.address);
         let connected =
-            tokio::time::timeout(CONNECT_TIMEOUT, Client::connect_in_plain_text(&self.address)).await;
+            tokio::time::timeout(CONNECT_TIMEOUT, Client::connect(&*self.transport, &self.address)).await;
         let client = connected
             .map_err(|_| failed("no answer".into()))?
             .map_err(|status| failed(status.to_string()))?;

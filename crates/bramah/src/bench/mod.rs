@@ -17,10 +17,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bramah_client::ClientBuilder;
+use bramah_client::transport::Transport;
 use bytes::Bytes;
 
 use crate::cli::{BenchArgs, BenchRoute, Protocol, Shared, Workload};
 use crate::command::connect::{cell_builder, status_of_all};
+use crate::command::etcd_connection::transport;
 use crate::output::{Failure, Printer};
 use generator::{Measured, Plan};
 use report::CpuTime;
@@ -79,10 +81,11 @@ async fn bench(shared: &Shared, args: &BenchArgs) -> Result<(), Failure> {
             measure(shared, args, connections, access.bramah(0)).await
         }
         (_, Protocol::Etcd) => {
-            let access = Access::new(shared, args, names).of_etcd().await.map_err(unavailable)?;
-            let connections =
-                connect_all(args, |index| access.clone().etcd(index)).await.map_err(unavailable)?;
-            measure(shared, args, connections, access.etcd(0)).await
+            let transport: Arc<dyn Transport> = Arc::new(transport(&shared.tls)?);
+            let access = Access::new(shared, args, names).of_etcd(&transport).await.map_err(unavailable)?;
+            let connect = |index| access.clone().etcd(Arc::clone(&transport), index);
+            let connections = connect_all(args, connect).await.map_err(unavailable)?;
+            measure(shared, args, connections, connect(0)).await
         }
     }
 }
@@ -104,8 +107,12 @@ async fn probe_any(shared: &Shared, args: &BenchArgs, names: Arc<Names>) -> Resu
             target.close().await;
         }
         Protocol::Etcd => {
-            let targets =
-                shared.addresses.iter().map(|address| etcd::Etcd::at(address, names.clone())).collect();
+            let transport: Arc<dyn Transport> = Arc::new(transport(&shared.tls)?);
+            let targets = shared
+                .addresses
+                .iter()
+                .map(|address| etcd::Etcd::at(&transport, address, names.clone()))
+                .collect();
             let mut writer = probe::Writer::in_turn(targets, args.try_timeout, args.keys);
             probe::run(&mut writer, length, value).await;
         }
@@ -128,9 +135,9 @@ impl Access {
         Self { builder, addresses: shared.addresses.clone(), route: args.route, names }
     }
 
-    async fn of_etcd(mut self) -> Result<Self, String> {
+    async fn of_etcd(mut self, transport: &Arc<dyn Transport>) -> Result<Self, String> {
         if self.route == BenchRoute::Leader {
-            self.addresses = vec![etcd::leader(&self.addresses, &self.names).await?];
+            self.addresses = vec![etcd::leader(transport, &self.addresses, &self.names).await?];
         }
         Ok(self)
     }
@@ -140,8 +147,8 @@ impl Access {
         bramah::Bramah::connect(self.builder, &self.addresses, index, self.route, self.names).await
     }
 
-    async fn etcd(self, index: usize) -> Result<etcd::Etcd, String> {
-        let etcd = etcd::Etcd::at(&self.addresses[index % self.addresses.len()], self.names);
+    async fn etcd(self, transport: Arc<dyn Transport>, index: usize) -> Result<etcd::Etcd, String> {
+        let etcd = etcd::Etcd::at(&transport, &self.addresses[index % self.addresses.len()], self.names);
         etcd.client().await.map(|_| etcd)
     }
 }

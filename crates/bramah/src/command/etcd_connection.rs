@@ -158,7 +158,7 @@ fn failure(status: &Status, message: String) -> Failure {
     Failure { exit, code: code.into(), message, next: None }
 }
 
-pub(super) fn transport(tls: &ClientTls) -> Result<TlsTransport, Failure> {
+pub(crate) fn transport(tls: &ClientTls) -> Result<TlsTransport, Failure> {
     let certificate = given(&tls.cert_file).map(|certificates| CertificateFiles {
         key: given(&tls.cert_key_file).unwrap_or_else(|| certificates.clone()),
         certificates,

@@ -7,7 +7,7 @@ pub mod tied;
 pub(crate) mod job;
 mod holding;
 pub mod connect;
-mod etcd_connection;
+pub(crate) mod etcd_connection;
 mod stores;
 pub mod usage;
 mod service_manager;

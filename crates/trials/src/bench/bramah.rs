@@ -13,7 +13,11 @@ use xtask::workspace::optimised;
 use super::cell::{Layout, ReplicaStatus, System};
 
 /// The name of each cell that is started here, unless it is given another.
-const CELL: &str = "bench";
+pub(super) const CELL: &str = "bench";
+
+pub(super) const AUTHORITY: &str = "ca.pem";
+/// A server's certificate with its key.
+pub(super) const CERTIFICATE: &str = "127.0.0.1.pem";
 
 pub(crate) struct Bramah {
     pub(crate) program: PathBuf,
@@ -38,11 +42,7 @@ impl Bramah {
 
     /// The same program with TLS for clients and between replicas. Creates the certificates in `folder`.
     pub(super) fn with_tls(&self, folder: &Path) -> Result<Self> {
-        for arguments in [&["authority"][..], &["member", "--cell", CELL, "127.0.0.1"]] {
-            let mut command = Command::new(&self.program);
-            command.arg("cert").args(arguments).arg("--folder").arg(folder);
-            processes::output(command, &folder.join("cert.log"), Duration::from_secs(60))?;
-        }
+        create_certificates(&self.program, folder)?;
         Ok(Bramah { certificates: Some(folder.to_owned()), ..self.with_cell(CELL) })
     }
 
@@ -53,6 +53,34 @@ impl Bramah {
     /// The same program with default settings, for a cell of this name.
     pub(super) fn with_cell(&self, cell: &'static str) -> Self {
         Bramah { program: self.program.clone(), certificates: None, archives: false, cell }
+    }
+
+    /// With default settings, except for addresses and the amount of logging.
+    pub(super) fn server_on(&self, data: &Path, layout: &Layout, replica: usize) -> Command {
+        let me = &layout.members[replica];
+        let members: Vec<String> = (1..)
+            .zip(&layout.members)
+            .map(|(number, member)| format!("{number}={}/{}", member.peers, member.clients))
+            .collect();
+        let mut command = Command::new(&self.program);
+        command
+            .args(["server", "--cell", self.cell, "--bootstrap"])
+            .args(["--replica", &(replica + 1).to_string()])
+            .arg("--data")
+            .arg(data)
+            .args(["--clients-listen", &me.clients_listen, "--peers-listen", &me.peers_listen])
+            .args(["--members", &members.join(",")])
+            .args(["--log-level", "warn,openraft=error,bramah_cell=info"])
+            // The replicas end even if this process is killed with SIGKILL.
+            .args(["--exit-with-parent", &std::process::id().to_string()]);
+        if self.archives {
+            command.arg("--backup-to").arg(&layout.folder);
+        }
+        if let Some(folder) = &self.certificates {
+            command.arg("--tls-cert").arg(folder.join(CERTIFICATE));
+            command.arg("--tls-ca").arg(folder.join(AUTHORITY));
+        }
+        command
     }
 
     /// The status of the replica at `address`, as `bramah status` prints it.
@@ -69,43 +97,29 @@ impl Bramah {
     }
 }
 
+/// Writes [`AUTHORITY`] and [`CERTIFICATE`].
+pub(super) fn create_certificates(program: &Path, folder: &Path) -> Result<()> {
+    for arguments in [&["authority"][..], &["member", "--cell", CELL, "127.0.0.1"]] {
+        let mut command = Command::new(program);
+        command.arg("cert").args(arguments).arg("--folder").arg(folder);
+        processes::output(command, &folder.join("cert.log"), Duration::from_secs(60))?;
+    }
+    Ok(())
+}
+
 impl System for Bramah {
     fn name(&self) -> &'static str {
         "bramah"
     }
 
-    /// With default settings, except for addresses and the amount of logging.
     fn server(&self, layout: &Layout, replica: usize) -> Command {
-        let me = &layout.members[replica];
-        let members: Vec<String> = (1..)
-            .zip(&layout.members)
-            .map(|(number, member)| format!("{number}={}/{}", member.peers, member.clients))
-            .collect();
-        let mut command = Command::new(&self.program);
-        command
-            .args(["server", "--cell", self.cell, "--bootstrap"])
-            .args(["--replica", &(replica + 1).to_string()])
-            .arg("--data")
-            .arg(layout.data(replica))
-            .args(["--clients-listen", &me.clients_listen, "--peers-listen", &me.peers_listen])
-            .args(["--members", &members.join(",")])
-            .args(["--log-level", "warn,openraft=error,bramah_cell=info"])
-            // The replicas end even if this process is killed with SIGKILL.
-            .args(["--exit-with-parent", &std::process::id().to_string()]);
-        if self.archives {
-            command.arg("--backup-to").arg(&layout.folder);
-        }
-        if let Some(folder) = &self.certificates {
-            command.arg("--tls-cert").arg(folder.join("127.0.0.1.pem"));
-            command.arg("--tls-ca").arg(folder.join("ca.pem"));
-        }
-        command
+        self.server_on(&layout.data(replica), layout, replica)
     }
 
     fn client_flags(&self) -> Vec<OsString> {
         self.certificates
             .iter()
-            .flat_map(|folder| ["--ca-file".into(), folder.join("ca.pem").into()])
+            .flat_map(|folder| ["--ca-file".into(), folder.join(AUTHORITY).into()])
             .collect()
     }
 
@@ -114,7 +128,7 @@ impl System for Bramah {
     }
 }
 
-fn read_status(answer: &Value, address: &str) -> Result<ReplicaStatus> {
+pub(super) fn read_status(answer: &Value, address: &str) -> Result<ReplicaStatus> {
     let replica = replica_at(answer, address)?;
     // Replicas that follow the leader of the same term follow the same leader.
     let leader = answer["leader"].as_u64().and_then(|_| replica["term"].as_u64());

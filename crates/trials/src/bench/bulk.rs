@@ -1,18 +1,20 @@
 //! `cargo xtask bench --suite bulk`: the latency of small writes right after a bulk load, and while a follower is replaced.
 
-use std::path::Path;
-use std::process::ExitCode;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
 use std::time::Instant;
 use std::{fs, thread};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use lexopt::Arg::Long;
+use lexopt::ValueExt;
 use serde_json::{Value, json};
+use xtask::suite::programs::within;
 use xtask::{http, processes, workspace};
 
 use super::Scratch;
 use super::bramah::Bramah;
-use super::cell::{Cell, REPLICAS};
+use super::cell::{Cell, Layout, REPLICAS, ReplicaStatus, System};
 use super::load::{self, Load, Route, Times, WRITE_256};
 
 pub(super) const SUITE: &str = "bulk";
@@ -25,27 +27,60 @@ const SMALL: Load =
 const RATE: f64 = 500.0;
 const MEASURED: Times = Times { seconds: 30, warmup: 0 };
 
+const AT_ONCE: Times = Times { seconds: 0, warmup: 0 };
+const ALL_ON_DISK: &str = "all_on_disk";
+/// The other parts, each with the replica that leads.
+const ONE_ON_DISK: [(&str, usize); 2] = [("leader_on_disk", 0), ("follower_on_disk", 1)];
+/// A memory file system.
+const MEMORY: &str = "/dev/shm";
 const SYNCS: &str = "bramah_disk_sync_duration_seconds";
 
 pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Result<ExitCode> {
     let mut json = false;
+    let mut only = None;
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("suite") => drop(arguments.value()?),
             Long("json") => json = true,
+            Long("only") => only = Some(arguments.value()?.string()?),
             other => return Err(other.unexpected().into()),
         }
     }
+    let parts = [ALL_ON_DISK, ONE_ON_DISK[0].0, ONE_ON_DISK[1].0];
+    let is_wanted = |part: &str| only.as_deref().is_none_or(|only| only == part);
+    ensure!(parts.into_iter().any(is_wanted), "the parts are {}", parts.join(", "));
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
-    let (bramah, scratch) =
-        (Bramah::given_or_built(program, &root)?, Scratch::new(&workspace::target(&root)?)?);
-    let mut cell = Cell::start(&bramah, &scratch.folder.join("cell"))?;
+    let bramah = Bramah::given_or_built(program, &root)?;
+    let scratch = Scratch::new(&workspace::target(&root)?)?;
+    let folder = scratch.folder.join("cell");
+
+    let mut report = if is_wanted(ALL_ON_DISK) { on_one_disk(&bramah, &folder)? } else { json!({}) };
+    for (part, leader) in ONE_ON_DISK.into_iter().filter(|(part, _)| is_wanted(part)) {
+        let system = OneOnDisk { bramah: &bramah, memory: Scratch::new(Path::new(MEMORY))?, leader };
+        for replica in 1..REPLICAS {
+            fs::create_dir(system.in_memory(replica))?;
+        }
+        let mut cell = Cell::start(&system, &folder)?;
+        within(60, || cell.leader().ok().filter(|now| *now == leader).context("another replica leads"))?;
+        load::run(None, &bramah.program, &cell, BULK, AT_ONCE)?;
+        report[part] = measure(&bramah.program, &mut cell, |_| Ok(()))?;
+        // A leader with a slow disk hands over.
+        report[part]["leader_has_stayed"] = json!(cell.leader()? == leader);
+    }
+    println!("{}", if json { report.to_string() } else { format!("{report:#}") });
+    Ok(ExitCode::SUCCESS)
+}
+
+fn on_one_disk(bramah: &Bramah, folder: &Path) -> Result<Value> {
+    let mut cell = Cell::start(bramah, folder)?;
     let began = Instant::now();
-    load::run(None, &bramah.program, &cell, BULK, Times { seconds: 0, warmup: 0 })?;
+    load::run(None, &bramah.program, &cell, BULK, AT_ONCE)?;
     let mut report = json!({ "loading_s": began.elapsed().as_secs_f64() });
     report["after_load"] = measure(&bramah.program, &mut cell, |_| Ok(()))?;
-    let (follower, mut seconds) = ((cell.leader()? + 1) % REPLICAS, 0.0);
+
+    let follower = (cell.leader()? + 1) % REPLICAS;
+    let mut seconds = 0.0;
     report["replacement"] = measure(&bramah.program, &mut cell, |cell| {
         cell.kill(follower);
         // A real replacement has another disk, so deleting the files is no part of it.
@@ -54,8 +89,37 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
         cell.restart(follower).map(|()| seconds = began.elapsed().as_secs_f64())
     })?;
     report["replacement_s"] = json!(seconds);
-    println!("{}", if json { report.to_string() } else { format!("{report:#}") });
-    Ok(ExitCode::SUCCESS)
+    Ok(report)
+}
+
+/// The first replica has the disk to itself, as it would on its own machine.
+struct OneOnDisk<'a> {
+    bramah: &'a Bramah,
+    memory: Scratch,
+    leader: usize,
+}
+
+impl OneOnDisk<'_> {
+    fn in_memory(&self, replica: usize) -> PathBuf {
+        self.memory.folder.join(format!("replica-{}", replica + 1))
+    }
+}
+
+impl System for OneOnDisk<'_> {
+    fn name(&self) -> &'static str {
+        self.bramah.name()
+    }
+
+    fn server(&self, layout: &Layout, replica: usize) -> Command {
+        let data = if replica == 0 { layout.data(replica) } else { self.in_memory(replica) };
+        let mut command = self.bramah.server_on(&data, layout, replica);
+        command.args(["--leader-priority", if replica == self.leader { "2" } else { "1" }]);
+        command
+    }
+
+    fn status(&self, address: &str) -> Result<ReplicaStatus> {
+        self.bramah.status(address)
+    }
 }
 
 fn measure(

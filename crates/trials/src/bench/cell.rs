@@ -34,6 +34,11 @@ pub(crate) trait System {
 
     /// The status of the replica at this address, within a few seconds.
     fn status(&self, address: &str) -> Result<ReplicaStatus>;
+
+    /// Gives the load generator its permissions in a new cell.
+    fn admit_user(&self, _address: &str) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// The addresses and folders of the replicas of a cell.
@@ -106,6 +111,7 @@ impl<'a> Cell<'a> {
             cell.processes.push(Some(process));
         }
         cell.wait_ready()?;
+        system.admit_user(cell.client_address(0))?;
         Ok(cell)
     }
 

@@ -58,6 +58,8 @@ pub(super) enum Suite {
     Go,
     /// Usual operations with the round trips and syncs of [a real network](super::lan).
     Lan,
+    /// Usual operations with [TLS and permissions](super::secure).
+    Secure,
 }
 
 const fn load(key: &'static str, workload: &'static str, clients: u32, quick: bool) -> Load {
@@ -124,6 +126,10 @@ pub(super) const LOADS: &[Load] = &[
     Load { key: "go_write", suite: Suite::Go, ..WRITE_256 },
     Load { key: "go_read", suite: Suite::Go, ..READ_256 },
     Load { keys: "1000", suite: Suite::Go, ..load("go_cached", "cached-read", 1, true) },
+    Load { key: "secure_write", suite: Suite::Secure, ..WRITE_256 },
+    Load { key: "secure_read", suite: Suite::Secure, ..READ_256 },
+    Load { suite: Suite::Secure, ..etcd_load("secure_put", "write", 256) },
+    Load { suite: Suite::Secure, ..etcd_load("secure_range", "read", 256) },
     lan_load("lan_write", "write", 1),
     lan_load("lan_read", "read", 1),
     lan_load("lan_counter", "increment", 1),

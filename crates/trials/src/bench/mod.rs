@@ -9,6 +9,7 @@ mod failover;
 mod report;
 mod debian;
 pub(crate) mod bramah;
+mod secure;
 mod etcd;
 mod proxy;
 mod dns;
@@ -24,6 +25,7 @@ mod footprint;
 mod kubernetes;
 mod consul;
 mod fleet;
+mod churn;
 pub(crate) mod soak;
 
 pub(crate) use self::fleet::hosts;
@@ -48,6 +50,7 @@ use self::etcd::Etcd;
 use self::failover::Failure;
 use self::load::{ETCD_PACED, LOADS, Load, Suite, Times};
 use self::report::{BASELINE, OURS, PEER, Results};
+use self::secure::{ClosedCell, Credentials};
 
 /// Pause between two loads, so that the disk finishes the work of the first one.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -84,6 +87,22 @@ struct Plan {
     baseline: Option<PathBuf>,
 }
 
+/// A system that takes turns with another.
+struct Contestant<'a> {
+    name: &'static str,
+    open: &'a dyn System,
+    /// With TLS and permissions.
+    closed: Box<dyn System + 'a>,
+    generator: &'a Path,
+}
+
+impl<'a> Contestant<'a> {
+    fn of_bramah(name: &'static str, bramah: &'a Bramah, credentials: &Credentials) -> Self {
+        let closed = Box::new(ClosedCell { bramah, credentials: credentials.clone() });
+        Contestant { name, open: bramah, closed, generator: &bramah.program }
+    }
+}
+
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     // Each peer has other measurements, and therefore other arguments.
     let mut all: Vec<OsString> = arguments.raw_args()?.collect();
@@ -112,15 +131,21 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     let scratch = Scratch::new(&target)?;
     let mut results = Results::default();
     let baseline = plan.baseline.as_deref().map(Bramah::at).transpose()?;
-    let other: (_, &dyn System, _) = match &baseline {
-        Some(baseline) => (BASELINE, baseline, &baseline.program),
-        None => (PEER, &etcd, &bramah.program),
+    let credentials = Credentials::create(&bramah.program, &scratch.folder)?;
+    let ours = Contestant::of_bramah(OURS, &bramah, &credentials);
+    let other = match &baseline {
+        Some(baseline) => Contestant::of_bramah(BASELINE, baseline, &credentials),
+        None => {
+            let closed = Box::new(Etcd { credentials: Some(credentials.clone()), ..etcd.clone() });
+            Contestant { name: PEER, open: &etcd, closed, generator: &bramah.program }
+        }
     };
     for turn in 1..=plan.turns {
-        for (name, system, generator) in [other, (OURS, &bramah, &bramah.program)] {
-            plan.turn(turn, name, system, generator, &scratch, &mut results)?;
+        for contestant in [&other, &ours] {
+            plan.turn(turn, contestant, &scratch, &mut results)?;
         }
     }
+
     println!("{}", results.table());
     if plan.records {
         let (cores, Plan { turns, kills, times, .. }) = (thread::available_parallelism()?, &plan);
@@ -216,17 +241,19 @@ impl Plan {
     fn turn(
         &self,
         turn: usize,
-        name: &'static str,
-        system: &dyn System,
-        generator: &Path,
+        contestant: &Contestant<'_>,
         scratch: &Scratch,
         results: &mut Results,
     ) -> Result<()> {
+        let Contestant { name, open, generator, .. } = *contestant;
         let title = format!("turn {turn} of {}, {name}", self.turns);
-        let is_on_lan = |load: &Load| load.suite == Suite::Lan;
-        for loads in self.loads.chunk_by(|one, next| is_on_lan(one) == is_on_lan(next)) {
+        // The loads of all other suites share a cell.
+        let setting =
+            |load: &Load| Some(load.suite).filter(|suite| matches!(suite, Suite::Lan | Suite::Secure));
+        for loads in self.loads.chunk_by(|one, next| setting(one) == setting(next)) {
             let folder = scratch.folder.join(format!("{name}-{turn}"));
-            let cell = Cell::start_on(is_on_lan(&loads[0]), system, &folder)?;
+            let system = if loads[0].suite == Suite::Secure { &*contestant.closed } else { open };
+            let cell = Cell::start_on(loads[0].suite == Suite::Lan, system, &folder)?;
             for load in loads {
                 thread::sleep(PAUSE);
                 let measured = match load.suite {
@@ -246,7 +273,7 @@ impl Plan {
         let kills = self.kills * turn / self.turns - self.kills * (turn - 1) / self.turns;
         for &failure in self.failures.iter().filter(|_| kills > 0) {
             let folder = scratch.folder.join(format!("{name}-{turn}-{}", failure.key()));
-            let outages = failover::measure(generator, system, &folder, failure, kills)?;
+            let outages = failover::measure(generator, open, &folder, failure, kills)?;
             eprintln!("xtask: {title}: {} {outages:.0?} ms", failure.key());
             results.add_outages(name, failure, outages);
         }
@@ -262,9 +289,10 @@ fn read_suite(name: &str) -> Result<Suite> {
         "go" => Ok(Suite::Go),
         "etcd" => Ok(Suite::Etcd),
         "lan" => Ok(Suite::Lan),
+        "secure" => Ok(Suite::Secure),
         _ => {
             bail!(
-                "{name:?} is not a suite; use files, locks, http, go, etcd, lan, kubernetes, cache, cells, sessions, costs, \
+                "{name:?} is not a suite; use files, locks, http, go, etcd, lan, secure, kubernetes, cache, cells, sessions, costs, \
                  footprint, fleet, bulk or instructions"
             )
         }

@@ -23,11 +23,11 @@ use xtask::ports::free_address;
 use xtask::processes::{self, Output, Process};
 use xtask::workspace;
 
-use self::loads::{LOADS, Load};
+use self::loads::{IDLE, LOADS, Load};
 use self::report::Results;
 use self::routes::RouteCell;
 use super::Scratch;
-use super::bramah::Bramah;
+use super::bramah::{AUTHORITY, Bramah, CERTIFICATE, create_certificates};
 
 pub(super) const PEER: &str = "nginx";
 pub(super) const OURS: &str = "bramah";
@@ -98,6 +98,7 @@ pub(super) fn run(arguments: lexopt::Parser, program: Option<&Path>) -> Result<E
     let version = nginx::install()?;
     let bramah = Bramah::given_or_built(program, &root)?;
     let scratch = Scratch::new(&target)?;
+    create_certificates(&bramah.program, &scratch.folder)?;
     let other_cores = other_cores()?;
     let instances = nginx::instances(&scratch.folder, &other_cores)?;
     let bench = Bench { bramah, scratch, instances, other_cores };
@@ -116,8 +117,11 @@ pub(super) fn run(arguments: lexopt::Parser, program: Option<&Path>) -> Result<E
             }
         }
     }
-    for name in [PEER, OURS] {
-        results.set_idle(name, idle::measure(&bench.start(name, &LOADS[0])?)?);
+    for load in &IDLE {
+        for name in [PEER, OURS] {
+            let authority = load.tls.then(|| bench.folder().join(AUTHORITY));
+            results.set_idle(load.key, name, idle::measure(&bench.start(name, load)?, authority)?);
+        }
     }
     println!("{}", results.table());
     let routed = plan.loads.iter().find(|load| load.routed);
@@ -188,6 +192,10 @@ impl Bench {
             .args(["--listen", address])
             .args(["--workers", "1", "--admin", "127.0.0.1:0"])
             .args(["--exit-with-parent", &std::process::id().to_string()]);
+        if load.tls {
+            let file = self.folder().join(CERTIFICATE);
+            command.arg("--tls-cert").arg(&file).arg("--tls-key").arg(&file);
+        }
         if load.udp {
             command.args(["--mode", "udp"]);
         }

@@ -2,22 +2,22 @@
 //! should not grow, and its disk usage should be limited.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use lexopt::Arg::Long;
 use lexopt::ValueExt;
 use serde_json::{Value, json};
 use xtask::processes::{self, Output, Process};
 use xtask::workspace;
 
-use super::Scratch;
 use super::bramah::{Bramah, replica_at};
 use super::cell::{Cell, REPLICAS};
+use super::usage::disk_bytes;
+use super::{Scratch, churn, run_optimised};
 
 /// Interval for checking the replicas.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -29,25 +29,45 @@ const MILLION: i64 = 1_000_000;
 const COUNTER: &str = "/bench/counters/0000";
 
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
-    let (mut minutes, mut json, mut program) = (10.0, false, None);
+    let mut minutes = None;
+    let mut json = false;
+    let mut program = None;
+    let mut churns = false;
+    let mut rounds = None;
+    let mut picture = None;
     while let Some(argument) = arguments.next()? {
         match argument {
-            Long("minutes") => minutes = arguments.value()?.parse::<f64>()?,
+            Long("minutes") => minutes = Some(arguments.value()?.parse::<f64>()?),
+            Long("churn") => churns = true,
+            Long("rounds") => rounds = Some(arguments.value()?.parse::<u64>()?.max(1)),
+            Long("picture") => picture = Some(PathBuf::from(arguments.value()?)),
             Long("program") => program = Some(PathBuf::from(arguments.value()?)),
             Long("json") => json = true,
             other => return Err(other.unexpected().into()),
         }
     }
+    ensure!(churns || (rounds.is_none() && picture.is_none()), "--rounds and --picture need --churn");
+    let minutes = minutes.unwrap_or(if churns { 60.0 } else { 10.0 });
     if !(0.1..=1_440.0).contains(&minutes) {
         bail!("--minutes must be from 0.1 to 1440");
     }
-    processes::end_all_on_signal()?;
+    let length = Duration::from_secs_f64(minutes * 60.0);
     let root = workspace::root()?;
+    if churns && cfg!(debug_assertions) {
+        return run_optimised(&root);
+    }
+    processes::end_all_on_signal()?;
     let target = workspace::target(&root)?;
     let bramah = Bramah::given_or_built(program.as_deref(), &root)?;
+    if churns {
+        return churn::run(
+            &bramah.program,
+            &churn::Plan { rounds: rounds.unwrap_or(1_000_000), length, picture, json },
+        );
+    }
     let scratch = Scratch::new(&target)?;
     let cell = Cell::start(&bramah, &scratch.folder.join("soak"))?;
-    let samples = soak(&bramah, &cell, Duration::from_secs_f64(minutes * 60.0))?;
+    let samples = soak(&bramah, &cell, length)?;
     let elections = elections(&samples);
     println!("{}", table(&samples));
     println!("{elections} elections under load");
@@ -211,17 +231,6 @@ impl Replica {
     }
 }
 
-/// The disk space of all files in a folder. Some files may be created or removed meanwhile.
-fn disk_bytes(folder: &Path) -> Result<u64> {
-    let mut bytes = 0;
-    for entry in fs::read_dir(folder).with_context(|| format!("cannot list {}", folder.display()))?.flatten()
-    {
-        let Ok(metadata) = entry.metadata() else { continue };
-        bytes += if metadata.is_dir() { disk_bytes(&entry.path())? } else { metadata.blocks() * 512 };
-    }
-    Ok(bytes)
-}
-
 /// How many times the leader changed between the first and the last check.
 fn elections(samples: &[Sample]) -> u64 {
     let (Some(first), Some(last)) = (samples.first(), samples.last()) else {
@@ -258,15 +267,5 @@ mod tests {
         assert_eq!(elections(&[sample([1, 1, 1]), sample([1, 1, 1])]), 0);
         assert_eq!(elections(&[sample([1, 1, 1]), sample([1, 3, 1])]), 2);
         assert_eq!(elections(&[sample([2, 2, 2])]), 0);
-    }
-
-    #[test]
-    fn the_space_of_files_in_folders_is_counted() {
-        let folder = std::env::temp_dir().join(format!("xtask-soak-{}", std::process::id()));
-        fs::create_dir_all(folder.join("inner")).unwrap();
-        fs::write(folder.join("inner").join("file"), vec![1_u8; 100_000]).unwrap();
-        let bytes = disk_bytes(&folder).unwrap();
-        fs::remove_dir_all(&folder).unwrap();
-        assert!((100_000..1_000_000).contains(&bytes), "{bytes}");
     }
 }

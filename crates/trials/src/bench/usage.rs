@@ -1,4 +1,8 @@
-//! The CPU time and the memory of a process, as the kernel reports them.
+//! The CPU time and the memory of a process, and the disk space of a folder, as the kernel reports them.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use anyhow::{Context, Result};
 use rustix::param::{clock_ticks_per_second, page_size};
@@ -11,7 +15,7 @@ pub(super) struct Usage {
 
 impl Usage {
     pub(super) fn of(pid: u32) -> Result<Self> {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         Self::parse(&stat).with_context(|| format!("cannot read what process {pid} uses"))
     }
 
@@ -26,6 +30,17 @@ impl Usage {
     }
 }
 
+/// The disk space of all files in a folder. Some files may be created or removed meanwhile.
+pub(super) fn disk_bytes(folder: &Path) -> Result<u64> {
+    let mut bytes = 0;
+    for entry in fs::read_dir(folder).with_context(|| format!("cannot list {}", folder.display()))?.flatten()
+    {
+        let Ok(metadata) = entry.metadata() else { continue };
+        bytes += if metadata.is_dir() { disk_bytes(&entry.path())? } else { metadata.blocks() * 512 };
+    }
+    Ok(bytes)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -36,5 +51,15 @@ mod tests {
         let cpu_seconds = 29.0 / clock_ticks_per_second() as f64;
         assert_eq!(usage, Some(Usage { cpu_seconds, resident_bytes: 24.0 * page_size() as f64 }));
         assert_eq!(Usage::parse("1 (a) S 4"), None);
+    }
+
+    #[test]
+    fn the_space_of_files_in_folders_is_counted() {
+        let folder = std::env::temp_dir().join(format!("xtask-soak-{}", std::process::id()));
+        fs::create_dir_all(folder.join("inner")).unwrap();
+        fs::write(folder.join("inner").join("file"), vec![1_u8; 100_000]).unwrap();
+        let bytes = disk_bytes(&folder).unwrap();
+        fs::remove_dir_all(&folder).unwrap();
+        assert!((100_000..1_000_000).contains(&bytes), "{bytes}");
     }
 }

@@ -31,21 +31,36 @@ impl Connection {
         path: &str,
         body: &str,
     ) -> Result<Response<'_>> {
-        self.send(method, path, body).await?;
+        self.call_with(method, path, "", body).await
+    }
+
+    /// Each line in `headers` ends with CRLF.
+    pub(in crate::bench) async fn call_with(
+        &mut self,
+        method: &str,
+        path: &str,
+        headers: &str,
+        body: &str,
+    ) -> Result<Response<'_>> {
+        self.send_with(method, path, headers, body).await?;
         self.receive().await.with_context(|| format!("{method} {path}"))
     }
 
     pub(in crate::bench) async fn send(&mut self, method: &str, path: &str, body: &str) -> Result<()> {
+        self.send_with(method, path, "", body).await
+    }
+
+    async fn send_with(&mut self, method: &str, path: &str, headers: &str, body: &str) -> Result<()> {
         self.buffer.clear();
         let length = body.len();
         write!(
             self.buffer,
-            "{method} /v1/{path} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {length}\r\n\r\n{body}"
+            "{method} /v1/{path} HTTP/1.1\r\nHost: 127.0.0.1\r\n{headers}Content-Length: {length}\r\n\r\n{body}"
         )?;
         Ok(self.stream.write_all(&self.buffer).await?)
     }
 
-    /// Any status but 200 is an error.
+    /// Any status but a success is an error.
     pub(in crate::bench) async fn receive(&mut self) -> Result<Response<'_>> {
         self.buffer.clear();
         let body_start = loop {
@@ -55,7 +70,7 @@ impl Connection {
             }
         };
         let (head, body) = str::from_utf8(&self.buffer)?.split_at(body_start);
-        ensure!(head.starts_with("HTTP/1.1 200"), "{head:.12}: {body:.300}");
+        ensure!(head.starts_with("HTTP/1.1 2"), "{head:.12}: {body:.300}");
         Ok(Response { head, body })
     }
 }
@@ -75,6 +90,7 @@ fn body_start_if_whole(received: &[u8]) -> Option<usize> {
     let (head, body) = str::from_utf8(received).ok()?.split_once("\r\n\r\n")?;
     let is_whole = match number(head, "content-length:") {
         Some(length) => body.len() as u64 >= length,
+        None if head.starts_with("HTTP/1.1 204") => true,
         // JSON never contains the mark of the last chunk.
         None => body.ends_with("0\r\n\r\n"),
     };

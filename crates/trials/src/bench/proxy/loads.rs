@@ -25,14 +25,31 @@ pub(super) struct Load {
     pub(super) udp: bool,
     /// Whether the requests are spread over a table of [routes].
     pub(super) routed: bool,
+    /// Whether each request has a connection of its own.
+    reconnects: bool,
+    /// Whether clients use HTTP/2 with TLS.
+    pub(super) tls: bool,
 }
 
-const HTTP1: Load = Load { key: "http1", grpc: false, paced: false, udp: false, routed: false };
+const HTTP1: Load = Load {
+    key: "http1",
+    grpc: false,
+    paced: false,
+    udp: false,
+    routed: false,
+    reconnects: false,
+    tls: false,
+};
+
+/// The two kinds of idle connections, by their names in the report.
+pub(super) const IDLE: [Load; 2] =
+    [Load { key: "idle_connections", ..HTTP1 }, Load { key: "idle_http2_tls", tls: true, ..HTTP1 }];
 
 pub(super) const LOADS: &[Load] = &[
     HTTP1,
     Load { key: "http1_routes", routed: true, ..HTTP1 },
     Load { key: "http1_paced", paced: true, ..HTTP1 },
+    Load { key: "http1_connect", reconnects: true, ..HTTP1 },
     Load { key: "grpc", grpc: true, ..HTTP1 },
     Load { key: "udp", udp: true, ..HTTP1 },
 ];
@@ -84,6 +101,9 @@ fn wrk(bench: &Bench, proxy: &Running, seconds: u64, load: &Load) -> Result<(f64
         let script = bench.folder().join("load.lua");
         fs::write(&script, text)?;
         command.arg("--script").arg(script);
+    }
+    if load.reconnects {
+        command.args(["--header", "Connection: close"]);
     }
     command.args(["--threads", "1", "--connections", CONNECTIONS, "--latency"]);
     command.args(["--duration", &format!("{seconds}s"), &format!("http://{}/", proxy.address)]);

@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use xtask::ports::free_address;
 use xtask::processes::{Output, Process};
 
+use super::super::bramah::CERTIFICATE;
 use super::super::debian;
 use super::datagrams::Echoes;
 use super::loads::Load;
@@ -107,11 +108,21 @@ pub(super) fn proxy(folder: &Path, instances: &Instances, load: &Load, address: 
              {set} X-Forwarded-Host $http_host; {set} X-Real-IP $remote_addr;"
         )
     };
+    let certificate = folder.join(CERTIFICATE);
+    let listen = match load {
+        Load { tls: true, .. } => {
+            format!(
+                "ssl http2 backlog=4096; ssl_protocols TLSv1.3; ssl_certificate {0}; ssl_certificate_key {0}",
+                certificate.display()
+            )
+        }
+        Load { grpc: true, .. } => "http2 backlog=4096".to_owned(),
+        _ => "backlog=4096".to_owned(),
+    };
     let text = match load.routed {
         true => routes::for_nginx(address, &upstream, location),
         false => format!(
-            "upstream service {{ {upstream} }}\nserver {{ listen {address} {} backlog=4096; location / {{ {} }} }}\n",
-            if load.grpc { "http2" } else { "" },
+            "upstream service {{ {upstream} }}\nserver {{ listen {address} {listen}; location / {{ {} }} }}\n",
             location("service")
         ),
     };

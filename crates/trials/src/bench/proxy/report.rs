@@ -13,7 +13,7 @@ use crate::bench::load::median;
 #[derive(Debug, Default)]
 pub(super) struct Results {
     loads: BTreeMap<(&'static str, &'static str), Vec<Measured>>,
-    idle: BTreeMap<&'static str, Idle>,
+    idle: BTreeMap<(&'static str, &'static str), Idle>,
 }
 
 impl Results {
@@ -21,8 +21,8 @@ impl Results {
         self.loads.entry((proxy, key)).or_default().push(measured);
     }
 
-    pub(super) fn set_idle(&mut self, proxy: &'static str, idle: Idle) {
-        self.idle.insert(proxy, idle);
+    pub(super) fn set_idle(&mut self, key: &'static str, proxy: &'static str, idle: Idle) {
+        self.idle.insert((key, proxy), idle);
     }
 
     fn middle(&self, proxy: &'static str, key: &'static str, pick: fn(&Measured) -> f64) -> Option<f64> {
@@ -39,18 +39,18 @@ impl Results {
     pub(super) fn table(&self) -> String {
         let mut lines = vec![
             format!(
-                "{:<12} {:>21} {:>7}   {:>17}   {:>17}",
+                "{:<13} {:>21} {:>7}   {:>17}   {:>17}",
                 "", "requests/s", "ratio", "p99 ms", "CPU µs/request"
             ),
             format!(
-                "{:<12} {:>10} {:>10} {:>7}   {:>8} {:>8}   {:>8} {:>8}",
+                "{:<13} {:>10} {:>10} {:>7}   {:>8} {:>8}   {:>8} {:>8}",
                 "", PEER, OURS, "", PEER, OURS, PEER, OURS
             ),
         ];
         lines.extend(LOADS.iter().filter_map(|load| self.row(load.key)));
-        for (proxy, idle) in &self.idle {
+        for ((key, proxy), idle) in &self.idle {
             lines.push(format!(
-                "{proxy} with {} idle connections: {:.0} bytes each, {:.0} MiB in total, an answer in {:.2} ms",
+                "{key}, {proxy} with {}: {:.0} bytes each, {:.0} MiB in total, an answer in {:.2} ms",
                 idle.connections, idle.bytes_each, idle.resident_mib, idle.answer_ms
             ));
         }
@@ -65,7 +65,7 @@ impl Results {
         let cpu = both(|measured| measured.cpu_us)?;
         let ratio = self.ratio(key)?;
         Some(format!(
-            "{key:<12} {:>10.0} {:>10.0} {ratio:>7.2}   {:>8.2} {:>8.2}   {:>8.1} {:>8.1}",
+            "{key:<13} {:>10.0} {:>10.0} {ratio:>7.2}   {:>8.2} {:>8.2}   {:>8.1} {:>8.1}",
             rate.0, rate.1, p99.0, p99.1, cpu.0, cpu.1
         ))
     }
@@ -84,16 +84,16 @@ impl Results {
                 "cpu_us": middle(|measured| measured.cpu_us),
             });
         }
-        let mut waiting = json!({});
-        for (proxy, idle) in &self.idle {
-            waiting[*proxy] = json!({
+        let mut report = json!({ "ratios": ratios, "measured": measured });
+        for ((key, proxy), idle) in &self.idle {
+            report[*key][*proxy] = json!({
                 "connections": idle.connections,
                 "bytes_each": idle.bytes_each.round(),
                 "resident_mib": rounded(idle.resident_mib),
                 "answer_ms": rounded(idle.answer_ms),
             });
         }
-        json!({ "ratios": ratios, "measured": measured, "idle_connections": waiting })
+        report
     }
 }
 
