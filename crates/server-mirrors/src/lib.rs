@@ -7,6 +7,22 @@
 //! 3. One command applies the difference, if the mirror still has the history and revision at which it begins
 //!    (`machine/mirror/step.rs`). A large difference is first stored in pieces that no reader sees.
 //!
+//! # Invariants
+//!
+//! - **A mirror is a past state of its source** (guarantee I-1). A step names the history and the revision at which it begins, and
+//!   the state machine refuses any other. So a step that is repeated, late, or from a deposed leader changes nothing, and
+//!   `follow` needs no exclusion.
+//! - **The source never waits for a mirror.** Only a replica's memory holds the cursor, and checksums replace one that is lost.
+//! - **Revisions of different histories are never compared** (guarantee I-3). A mirror whose source was restored or rolled back
+//!   stops, because it may have the only copy of some writes.
+//! - **At most one side of a switch is writable** (guarantee I-5). The source first makes its data a paused mirror, and names
+//!   its last revision. The other cell takes over only once it has that revision. Each of these is one log entry, and may be
+//!   repeated. For example, if east freezes at revision 42 and the operator's machine then dies, both sides are read-only. The
+//!   next `bramah mirror switch` waits until west has 42, and makes west writable.
+//! - **Numbers rise through a switch or a promotion** (guarantee I-4), so a resource refuses the sequencers of the former source.
+//! - **A cell does not trust that its peer remembers.** It declares again and again what it has taken over, because the peer
+//!   may have been restored since (guarantee M-3).
+//!
 //! **Unstable.** This is a part of `bramah-server`, which exports what programs may use. All else can change in any release.
 
 mod messages;
