@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bramah_cell::Cell;
-use bramah_cell::internal::{DUTY_LIMIT, next_tick, propose_tagged, while_leading};
+use bramah_cell::internal::{DUTY_LIMIT, Reminder, next_tick, propose_tagged, while_leading};
 use bramah_machine::internal::{RemoveUnusedService, SHARING_VERSION, followers, is_unused_service};
 use bramah_machine::mirror::Scope;
 use bramah_machine::{Path, State};
@@ -21,6 +21,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 pub(super) async fn remove_oldest(cell: Cell) {
     let Ok(registry) = Path::parse(ROOT) else { return };
     while_leading(cell.leadership(), |_| async {
+        let mut reminder = Reminder::default();
         loop {
             next_tick(&cell, LOOK_EVERY).await;
             let has_many = |state: &State| state.stat(&registry).is_ok_and(|it| it.children > KEPT as u64);
@@ -35,6 +36,9 @@ pub(super) async fn remove_oldest(cell: Cell) {
                     join_all(some.iter().map(|removal| propose_tagged(&cell, removal, deadline))).await;
                 // A fenced cell refuses all of them.
                 if !outcomes.iter().any(|outcome| matches!(outcome, Ok(Ok(_)))) {
+                    if reminder.is_due() {
+                        tracing::warn!(outcome = ?outcomes.first(), "cannot remove the services without instances; trying again");
+                    }
                     break;
                 }
             }
