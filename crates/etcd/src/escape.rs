@@ -22,7 +22,7 @@ fn is_harmful(char: char) -> bool {
 fn escape(bytes: &[u8], is_escaped: impl Fn(char) -> bool) -> String {
     let hex =
         |text: &mut String, bytes: &[u8]| bytes.iter().for_each(|byte| _ = write!(text, "\\x{byte:02x}"));
-    let mut text = String::new();
+    let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for char in chunk.valid().chars() {
             match char {

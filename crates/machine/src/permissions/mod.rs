@@ -133,7 +133,13 @@ impl Permissions<'_> {
         if !self.state.uses_acls() {
             return Ok(());
         }
-        let allowed = match self.state.node(path) {
+        self.permit_found(path, self.state.node(path), required)
+    }
+
+    /// Checks a right for a caller that has already looked for the node at `path`.
+    fn permit_found(&self, path: &Path, node: Option<&Node>, required: RequiredRight) -> Result<(), Refusal> {
+        let allowed = match node {
+            _ if !self.state.uses_acls() => true,
             Some(node) => self.may(&node.acl, required.right),
             None => self.nearest(path).is_none_or(|(_, node)| self.has_any(node, required.of_missing)),
         };

@@ -25,6 +25,7 @@ const MAX_CACHED_CHILDREN: usize = 1_000;
 pub struct Readable<'a> {
     permissions: Permissions<'a>,
     path: Path,
+    node: Option<&'a Node>,
     /// The instance of the node, if another one must not be read.
     instance: Option<u64>,
 }
@@ -36,8 +37,9 @@ impl<'a> Permissions<'a> {
     /// # Errors
     /// If the principal may not read it.
     pub fn read(&self, path: &Path) -> Result<Readable<'a>, Refusal> {
-        self.permit(path, READ)?;
-        Ok(Readable { permissions: *self, path: path.clone(), instance: None })
+        let node = self.state.node(path);
+        self.permit_found(path, node, READ)?;
+        Ok(Readable { permissions: *self, path: path.clone(), node, instance: None })
     }
 
     /// The node of a handle in a session of the principal. The rights of the handle were checked when it was
@@ -47,7 +49,12 @@ impl<'a> Permissions<'a> {
     /// If the handle cannot be used to read.
     pub fn read_through(&self, session: SessionId, id: HandleId) -> Result<Readable<'a>, Refusal> {
         let (handle, node) = self.state.through_handle(session, id, Right::Read)?;
-        Ok(Readable { permissions: *self, path: handle.path.clone(), instance: Some(node.instance) })
+        Ok(Readable {
+            permissions: *self,
+            path: handle.path.clone(),
+            node: Some(node),
+            instance: Some(node.instance),
+        })
     }
 
     /// The sequencer of the lock that a handle holds. The holder may write the node, but perhaps not read it.
@@ -152,12 +159,16 @@ impl Readable<'_> {
         &self.path
     }
 
+    fn node(&self) -> Result<&Node, Refusal> {
+        self.node.ok_or_else(|| Refusal::NotFound { path: self.path.clone() })
+    }
+
     /// The contents and metadata of a file.
     ///
     /// # Errors
     /// If it does not exist.
     pub fn contents(&self) -> Result<FileContents, Refusal> {
-        self.permissions.state.get_contents(&self.path)
+        self.node()?.as_file(&self.path)
     }
 
     /// The metadata of the node.
@@ -165,7 +176,7 @@ impl Readable<'_> {
     /// # Errors
     /// If it does not exist.
     pub fn stat(&self) -> Result<Stat, Refusal> {
-        self.permissions.state.stat(&self.path)
+        self.node().map(Node::stat)
     }
 
     /// The value of a counter, and the revision that last changed it.
@@ -173,7 +184,7 @@ impl Readable<'_> {
     /// # Errors
     /// If it does not exist.
     pub fn counter(&self) -> Result<(i64, u64), Refusal> {
-        self.permissions.state.get_counter(&self.path)
+        self.node()?.as_counter(&self.path)
     }
 
     /// The same as [`State::read_directory`]. Nodes that the principal may not read appear only with their

@@ -306,7 +306,7 @@ impl State {
 
     /// The value of a counter, and the revision that last changed it.
     pub fn get_counter(&self, path: &Path) -> Result<(i64, u64), Refusal> {
-        self.tree.counter(path)
+        self.tree.find(path)?.as_counter(path)
     }
 
     /// Up to `limit` nodes of a directory in the order of their names, beginning after the name `after` if it is given,

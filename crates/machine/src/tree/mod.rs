@@ -306,19 +306,7 @@ impl Tree {
     }
 
     pub(crate) fn contents(&self, path: &Path) -> Result<FileContents, Refusal> {
-        let node = self.find(path)?;
-        match &node.kind {
-            Kind::File(file) => Ok(FileContents { contents: file.contents().clone(), stat: node.stat() }),
-            _ => Err(node.wrong_kind(path, NodeKind::File)),
-        }
-    }
-
-    pub(crate) fn counter(&self, path: &Path) -> Result<(i64, u64), Refusal> {
-        let node = self.find(path)?;
-        match node.kind {
-            Kind::Counter(value) => Ok((value, node.modified_revision)),
-            _ => Err(node.wrong_kind(path, NodeKind::Counter)),
-        }
+        self.find(path)?.as_file(path)
     }
 
     pub(crate) fn directory(

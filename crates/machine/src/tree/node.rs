@@ -9,7 +9,7 @@ use twox_hash::XxHash3_64;
 use crate::names::path::Path;
 use crate::names::principal::AclNames;
 use crate::results::outcome::Refusal;
-use crate::results::stat::{NodeKind, Stat};
+use crate::results::stat::{FileContents, NodeKind, Stat};
 
 /// A node. The order of the fields is part of the durable format (docs/formats.md).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,6 +158,22 @@ impl Node {
 
     pub(crate) fn wrong_kind(&self, path: &Path, wanted: NodeKind) -> Refusal {
         Refusal::WrongKind { path: path.clone(), is: self.kind.tag(), wanted }
+    }
+
+    /// The contents and metadata of a file. `path` is for the refusal.
+    pub(crate) fn as_file(&self, path: &Path) -> Result<FileContents, Refusal> {
+        match &self.kind {
+            Kind::File(file) => Ok(FileContents { contents: file.contents().clone(), stat: self.stat() }),
+            _ => Err(self.wrong_kind(path, NodeKind::File)),
+        }
+    }
+
+    /// The value of a counter, and the revision that last changed it.
+    pub(crate) fn as_counter(&self, path: &Path) -> Result<(i64, u64), Refusal> {
+        match self.kind {
+            Kind::Counter(value) => Ok((value, self.modified_revision)),
+            _ => Err(self.wrong_kind(path, NodeKind::Counter)),
+        }
     }
 }
 

@@ -15,7 +15,7 @@ use super::Origin;
 const RECORD_BYTES: usize = 300;
 
 /// Who sent a change.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sender {
     pub principal: Principal,
     /// Where its connection comes from.
@@ -102,53 +102,76 @@ impl Record {
             + 8 * self.change.members.len()
             + self.change.keyspace.as_deref().map_or(0, KeyspaceChange::bytes)
     }
+}
 
-    /// Adds the line for this record.
-    pub(super) fn encode(&self, origin: &Origin, lines: &mut Vec<u8>) {
-        let Change { operation, path, handle, members, parts, keyspace, consul, prefix } = &self.change;
-        let principal = self.sender.principal.name();
-        let line = Line {
-            time: rfc_3339(self.unix_ms),
-            cell: &origin.cell,
-            replica: origin.replica,
-            principal: Some(principal).filter(|name| !name.is_empty()),
-            address: self.sender.address,
-            session: self.sender.session,
-            call: self.call,
+/// Writes records as lines of JSON.
+///
+/// A line is one object with the fields of a [`Head`] and of the [`Details`]. The changes of one client are acknowledged in batches, so
+/// under load most lines have the head of the one before, which is encoded only once.
+pub(super) struct Encoder<'a> {
+    origin: &'a Origin,
+    /// The time and the sender that `head` is for.
+    latest: Option<(u64, Arc<Sender>)>,
+    /// An object without its closing brace.
+    head: Vec<u8>,
+}
+
+impl<'a> Encoder<'a> {
+    pub(super) fn new(origin: &'a Origin) -> Self {
+        Encoder { origin, latest: None, head: Vec::new() }
+    }
+
+    /// Adds the line for a record.
+    pub(super) fn encode(&mut self, record: &Record, lines: &mut Vec<u8>) {
+        let Change { operation, path, handle, members, parts, keyspace, consul, prefix } = &record.change;
+        let details = Details {
+            call: record.call,
             operation,
             path: path.as_ref(),
             handle: *handle,
             members: members.clone(),
             operations: parts.iter().map(|(operation, path)| Part { operation, path }).collect(),
-            revision: self.revision,
+            revision: record.revision,
             etcd: keyspace.as_deref(),
             consul: consul.iter().map(|(operation, name)| Named { operation, name }).collect(),
             store: prefix.as_ref().map(|(store, _)| *store),
             prefix: prefix.as_ref().map(|(_, prefix)| prefix.as_str()),
             records: None,
         };
-        push_line(lines, &line);
+        self.push(record.unix_ms, &record.sender, &details, lines);
     }
-}
 
-/// Adds the line that says how many records are missing here.
-pub(super) fn encode_lost(unix_ms: u64, records: u64, origin: &Origin, lines: &mut Vec<u8>) {
-    let line = Line {
-        time: rfc_3339(unix_ms),
-        cell: &origin.cell,
-        replica: origin.replica,
-        operation: "records_lost",
-        records: Some(records),
-        ..Line::default()
-    };
-    push_line(lines, &line);
-}
+    /// Adds the line that says how many records are missing here.
+    pub(super) fn encode_lost(&mut self, unix_ms: u64, records: u64, lines: &mut Vec<u8>) {
+        let details = Details { operation: "records_lost", records: Some(records), ..Details::default() };
+        self.push(unix_ms, &Arc::default(), &details, lines);
+    }
 
-fn push_line(lines: &mut Vec<u8>, line: &Line<'_>) {
-    // Text and numbers can always be written to memory.
-    if serde_json::to_writer(&mut *lines, line).is_ok() {
+    fn push(&mut self, unix_ms: u64, sender: &Arc<Sender>, details: &Details<'_>, lines: &mut Vec<u8>) {
+        if !self.latest.as_ref().is_some_and(|(time, latest)| *time == unix_ms && latest == sender) {
+            let head = Head {
+                time: rfc_3339(unix_ms),
+                cell: &self.origin.cell,
+                replica: self.origin.replica,
+                principal: Some(sender.principal.name()).filter(|name| !name.is_empty()),
+                address: sender.address,
+                session: sender.session,
+            };
+            self.head.clear();
+            push_json(&mut self.head, &head);
+            self.head.pop();
+            self.latest = Some((unix_ms, Arc::clone(sender)));
+        }
+        lines.extend_from_slice(&self.head);
+        let opening_brace = lines.len();
+        push_json(lines, details);
+        lines[opening_brace] = b',';
         lines.push(b'\n');
     }
+}
+
+fn push_json(bytes: &mut Vec<u8>, object: &impl Serialize) {
+    serde_json::to_writer(bytes, object).expect("text and numbers can always be written to memory");
 }
 
 #[derive(Serialize)]
@@ -157,9 +180,9 @@ struct Named<'a> {
     name: &'a str,
 }
 
-/// The names of these fields are public (docs/logging.md).
-#[derive(Default, Serialize)]
-struct Line<'a> {
+/// When a change was made, and by whom. The names of these fields are public (docs/logging.md).
+#[derive(Serialize)]
+struct Head<'a> {
     time: String,
     cell: &'a str,
     replica: u64,
@@ -169,6 +192,11 @@ struct Line<'a> {
     address: Option<SocketAddr>,
     #[serde(skip_serializing_if = "Option::is_none")]
     session: Option<u64>,
+}
+
+/// What a change did. The names of these fields are public (docs/logging.md).
+#[derive(Default, Serialize)]
+struct Details<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     call: Option<u64>,
     operation: &'a str,
@@ -200,16 +228,22 @@ struct Part<'a> {
     path: &'a Path,
 }
 
+#[derive(Serialize)]
+struct Range {
+    key: String,
+    operation: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    range_end: Option<String>,
+}
+
 fn as_ranges<S: serde::Serializer>(
     keys: &[(&'static str, KeyRange)],
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(keys.iter().map(|(operation, range)| {
-        let mut part = serde_json::json!({ "operation": operation, "key": escape::key(&range.start) });
-        if !range.is_key() {
-            part["range_end"] = escape::key(&range.end).into();
-        }
-        part
+    serializer.collect_seq(keys.iter().map(|(operation, range)| Range {
+        key: escape::key(&range.start),
+        operation,
+        range_end: (!range.is_key()).then(|| escape::key(&range.end)),
     }))
 }
 

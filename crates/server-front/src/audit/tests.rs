@@ -64,6 +64,26 @@ fn a_record_says_who_did_what() {
 }
 
 #[test]
+fn no_line_gets_the_time_or_the_sender_of_the_one_before() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("audit.log");
+    let log = open(&file, 1 << 20, 1);
+    let later = Record { unix_ms: 251, ..record(2, "/a") };
+    let anonymous = Record { sender: Arc::default(), ..later.clone() };
+    log.write([record(1, "/a"), later, anonymous]);
+    log.flush(LIMIT);
+    let heads = Vec::from_iter(lines(&file).iter().map(|line| json!([line["time"], line["principal"]])));
+    assert_eq!(
+        json!(heads),
+        json!([
+            ["1970-01-01T00:00:00.250Z", "ann"],
+            ["1970-01-01T00:00:00.251Z", "ann"],
+            ["1970-01-01T00:00:00.251Z", null]
+        ])
+    );
+}
+
+#[test]
 fn full_files_are_kept_in_a_limited_number() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("audit.log");

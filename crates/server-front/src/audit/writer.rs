@@ -6,7 +6,7 @@ use std::vec::Drain;
 use bramah_cell::WallClock;
 use bramah_cell::internal::Backoff;
 
-use super::record::encode_lost;
+use super::record::Encoder;
 use super::{Origin, Record, Shared};
 
 /// Lines are written together up to about this size.
@@ -35,7 +35,9 @@ impl Sink for io::Stdout {
 
 /// Writes records until the queue is closed and empty, or cannot be written after it was closed.
 pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
-    let (mut records, mut lines) = (Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut lines = Vec::new();
+    let mut encoder = Encoder::new(origin);
     loop {
         let lost = {
             let mut queue = shared.queue.lock();
@@ -49,7 +51,7 @@ pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
             queue.lost
         };
         let mut left = records.drain(..);
-        while let Some(bytes) = next_lines(&mut left, origin, &mut lines) {
+        while let Some(bytes) = next_lines(&mut left, &mut encoder, &mut lines) {
             if !write(shared, &mut sink, &lines) {
                 return;
             }
@@ -62,7 +64,7 @@ pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
             );
             shared.health.lock().note_lost(lost);
             lines.clear();
-            encode_lost(WallClock::system().now_ms(), lost, origin, &mut lines);
+            encoder.encode_lost(WallClock::system().now_ms(), lost, &mut lines);
             if !write(shared, &mut sink, &lines) {
                 return;
             }
@@ -74,14 +76,14 @@ pub(super) fn run(shared: &Shared, mut sink: impl Sink, origin: &Origin) {
 }
 
 /// Encodes the next records. Returns their size in the queue, or `None` if there are none left.
-fn next_lines(left: &mut Drain<'_, Record>, origin: &Origin, lines: &mut Vec<u8>) -> Option<usize> {
+fn next_lines(left: &mut Drain<'_, Record>, encoder: &mut Encoder<'_>, lines: &mut Vec<u8>) -> Option<usize> {
     lines.clear();
     let mut bytes = 0;
     while lines.len() < WRITE_BYTES
         && let Some(record) = left.next()
     {
         bytes += record.bytes();
-        record.encode(origin, lines);
+        encoder.encode(&record, lines);
     }
     (bytes > 0).then_some(bytes)
 }
