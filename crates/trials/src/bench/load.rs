@@ -101,6 +101,8 @@ pub(super) const WATCHED: &str = "watch_1000";
 
 pub(super) const WRITE_256: Load = load("write_256", "write", 256, true);
 pub(super) const READ_256: Load = load("read_256", "read", 256, true);
+pub(super) const PUT_256: Load = etcd_load(ETCD_PUT, "write", 256);
+pub(super) const RANGE_256: Load = etcd_load("etcd_range", "read", 256);
 
 /// In this order, because the writes create the files that are read.
 pub(super) const LOADS: &[Load] = &[
@@ -116,9 +118,9 @@ pub(super) const LOADS: &[Load] = &[
     lock_load(WATCHED, "watch", 1_000),
     Load { key: "http_write", suite: Suite::Http, ..WRITE_256 },
     Load { key: "http_read", suite: Suite::Http, ..READ_256 },
-    etcd_load(ETCD_PUT, "write", 256),
+    PUT_256,
     Load { route: Route::Leader, ..etcd_load("etcd_leader", "write", 256) },
-    etcd_load("etcd_range", "read", 256),
+    RANGE_256,
     etcd_load("etcd_front", "serializable-read", 256),
     etcd_load("etcd_txn", "update", 256),
     etcd_load("etcd_watch", "watch", 1_000),
@@ -128,8 +130,8 @@ pub(super) const LOADS: &[Load] = &[
     Load { keys: "1000", suite: Suite::Go, ..load("go_cached", "cached-read", 1, true) },
     Load { key: "secure_write", suite: Suite::Secure, ..WRITE_256 },
     Load { key: "secure_read", suite: Suite::Secure, ..READ_256 },
-    Load { suite: Suite::Secure, ..etcd_load("secure_put", "write", 256) },
-    Load { suite: Suite::Secure, ..etcd_load("secure_range", "read", 256) },
+    Load { key: "secure_put", suite: Suite::Secure, ..PUT_256 },
+    Load { key: "secure_range", suite: Suite::Secure, ..RANGE_256 },
     lan_load("lan_write", "write", 1),
     lan_load("lan_read", "read", 1),
     lan_load("lan_counter", "increment", 1),

@@ -106,6 +106,8 @@ impl Results {
             let (old, new) = (rates(BASELINE), rates(OURS));
             let ratio = median(new.clone()) / median(old.clone());
             lines.push(format!("{key:<16} {ratio:.2} times the {BASELINE}: {new:.0?} against {old:.0?}"));
+            let cpu = |system| median(self.turns(system, key).iter().map(|it| it.server_cpu_us));
+            lines.push(format!("{key:<16} {:.1} µs of the servers against {:.1}", cpu(OURS), cpu(BASELINE)));
         }
         for failure in Failure::ALL {
             let both = self.outage_ms(OURS, failure).zip(self.outage_ms(BASELINE, failure));
