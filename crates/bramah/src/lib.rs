@@ -26,7 +26,9 @@ use output::{Exit, Failure, Printer};
 pub fn main() -> ExitCode {
     // Parsing all commands takes most of the time of a helper, and several huge pages of a process that lives long.
     match std::env::args_os().nth(1).as_ref().and_then(|name| name.to_str()) {
-        Some("server" | "agent" | "lock" | "elect" | "watch" | "run") => _ = platform::suspend_huge_pages(),
+        Some("server" | "proxy" | "agent" | "lock" | "elect" | "watch" | "run") => {
+            _ = platform::suspend_huge_pages()
+        }
         Some(name) if Helper::has_subcommand(name) => {
             if let Ok(helper) = Helper::try_parse() {
                 return finish(run_helper(&helper), false);

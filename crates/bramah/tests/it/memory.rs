@@ -160,3 +160,13 @@ async fn a_replica_uses_huge_pages_only_once_it_has_data() {
         allows(&replica) == allows("self")
     });
 }
+
+#[test]
+fn a_proxy_does_without_huge_pages() {
+    let cell = ProcessCell::start(1);
+    let arguments = ["proxy", "--cell", "--listen", "127.0.0.1:0", "--addresses", &cell.layout.addresses()];
+    let proxy = Replica::spawn(&mut crate::support::bramah(&arguments));
+    crate::locks::soon(PATIENCE, "it has turned them off", || {
+        std::fs::read_to_string(format!("/proc/{}/status", proxy.pid())).unwrap().contains("THP_enabled:\t0")
+    });
+}

@@ -1,4 +1,6 @@
 //! Decides when a process uses huge pages: a replica by its memory limit and its data, and a waiting command never.
+//!
+//! A proxy does without them as well. Most of the buffers of an idle connection are untouched, and a huge page would make them resident.
 
 use std::fs::File;
 use std::io;
