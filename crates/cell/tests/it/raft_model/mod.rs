@@ -98,10 +98,10 @@ const SMALL: &[Bound] = &[
 /// For `cargo xtask test --full`.
 const LARGE: &[Bound] = &[
     Bound { elections: 3, writes: 1, prepared_votes: 2, crashes: 2, ..NONE },
-    Bound { elections: 1, prepared_votes: 1, crashes: 1, lost_folders: 1, ..NONE },
-    Bound { elections: 1, changes: 1, lost_folders: 1, ..NONE },
     Bound { elections: 2, lost_folders: 1, ..NONE },
     Bound { elections: 2, prepared_votes: 1, crashes: 1, changes: 1, ..NONE },
+    // All five departures act together.
+    Bound { elections: 1, prepared_votes: 1, crashes: 1, changes: 1, lost_folders: 1, ..NONE },
 ];
 
 /// Guarantees G-1, G-2, G-21: in every order of events.
