@@ -33,8 +33,8 @@ mod markdown;
 mod tidy;
 mod book;
 mod storm;
+pub mod package;
 mod test;
-mod package;
 
 use std::process::ExitCode;
 
@@ -130,7 +130,8 @@ Usage: cargo xtask COMMAND [OPTIONS]
                          --json       print one JSON object on one line at the end
   bench --suite cells  the lag of a mirror, and the load of counters that are spread over four cells
                          --rate N     writes a second for each cell; also --quick, --seconds N, --turns N and --json
-  bench --suite costs  measure the memory and CPU time of idle replicas, and the cost of TLS and of the log archive
+  bench --suite costs  measure the memory and CPU time of idle replicas, and the cost of TLS, the log archive and permissions
+                         --only VARIANT  tls, archive, or closed for all settings of `bramah init`
                          --seconds S  duration of each load (4)
                          --turns N    number of turns of each variant (3); the results are medians
                          --json       print one JSON object on one line at the end
@@ -142,9 +143,10 @@ Usage: cargo xtask COMMAND [OPTIONS]
   bench --suite bulk   the latency of small writes after loading 1.5 GB, and while a follower is replaced; also --json
                          --only PART  all_on_disk, or leader_on_disk or follower_on_disk with the others in /dev/shm
   bench --suite instructions  count the instructions of all replicas with callgrind; also --only KEY, --seconds S (10) and --json
-  bench … --record     put the results into docs/figures.json, and from there into the README and the manual
+  bench … --record     put the results into docs/figures.json, and from there into the README and the manual;
+                         without --program or --release, it builds the binary of the Debian package
   bench … --program PATH  measure an existing program, instead of building one with the profile `measure`
-  bench … --release    measure a release build, which takes much longer to build; --record implies this
+  bench … --release    measure a release build, which takes much longer to build
   package all          build the archives, the Debian package, the wheel, the jar and the chart into target/dist, with checksums
                          --arch NAME  only the archive for x86_64 or aarch64, beside the other packages
   package deb          build the Debian package with the program, its unit, settings, manual and completions

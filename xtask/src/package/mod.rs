@@ -3,6 +3,8 @@
 mod tools;
 #[cfg(test)]
 mod testing;
+pub(crate) mod training;
+mod binary;
 mod notices;
 mod checksums;
 mod debian;
@@ -11,22 +13,19 @@ mod wheel;
 mod jar;
 mod chart;
 
+use std::env::consts::ARCH;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use lexopt::Arg::{Long, Value};
 use lexopt::ValueExt;
 use toml::Table;
 
-use crate::processes::{self, Process};
+use self::binary::{Compiler, Linking};
 use crate::suite::programs::new_folder;
-use crate::workspace;
-
-/// Timeout for building the binary.
-const LIMIT: Duration = Duration::from_secs(60 * 60);
+use crate::{processes, workspace};
 
 /// The architectures for which there are packages.
 const ARCHITECTURES: [&str; 2] = ["x86_64", "aarch64"];
@@ -74,8 +73,9 @@ fn all(root: &Path, architectures: &[&str], folder: &Path) -> Result<()> {
         wheel::tools(),
         jar::tools(),
         tar::tools(),
-        tar::compilers(architectures),
+        static_compilers(architectures),
         debian::tools(),
+        binary::tools(ARCH, Linking::Dynamic),
         checksums::tools(),
     ])?;
     let notices = notices(root)?;
@@ -84,10 +84,11 @@ fn all(root: &Path, architectures: &[&str], folder: &Path) -> Result<()> {
     report(&chart::build(root, folder)?);
     report(&wheel::build(root, folder)?);
     report(&jar::build(root, folder)?);
-    build_archives(root, architectures, &notices, folder)?;
+    let mut compiler = Compiler::new(root);
+    build_archives(root, &mut compiler, architectures, &notices, folder)?;
     // The Debian package links glibc dynamically, to get the system's name services and security updates. Its
     // binary reuses the libraries that were compiled for the archive.
-    report(&debian::build(root, &build(root)?, &notices, folder)?);
+    report(&debian::build(root, &compiler.compile(ARCH, Linking::Dynamic)?, &notices, folder)?);
     report(&checksums::write(folder)?);
     Ok(())
 }
@@ -98,21 +99,37 @@ fn deb(root: &Path, program: Option<PathBuf>, folder: &Path) -> Result<()> {
         Some(program) => {
             program.canonicalize().with_context(|| format!("{} does not exist", program.display()))?
         }
-        None => build(root)?,
+        None => debian_binary(root)?,
     };
     report(&debian::build(root, &program, &notices(root)?, folder)?);
     Ok(())
 }
 
+/// Builds the binary of the Debian package, and returns its path.
+pub fn debian_binary(root: &Path) -> Result<PathBuf> {
+    require([binary::tools(ARCH, Linking::Dynamic)])?;
+    Compiler::new(root).compile(ARCH, Linking::Dynamic)
+}
+
 fn archives(root: &Path, architectures: &[&str], folder: &Path) -> Result<()> {
-    require([tar::tools(), tar::compilers(architectures), checksums::tools()])?;
-    build_archives(root, architectures, &notices(root)?, folder)?;
+    require([tar::tools(), static_compilers(architectures), checksums::tools()])?;
+    build_archives(root, &mut Compiler::new(root), architectures, &notices(root)?, folder)?;
     checksums::write(folder).map(drop)
 }
 
-fn build_archives(root: &Path, architectures: &[&str], notices: &str, folder: &Path) -> Result<()> {
+fn static_compilers(architectures: &[&str]) -> Vec<tools::Tool> {
+    architectures.iter().flat_map(|architecture| binary::tools(architecture, Linking::Static)).collect()
+}
+
+fn build_archives(
+    root: &Path,
+    compiler: &mut Compiler<'_>,
+    architectures: &[&str],
+    notices: &str,
+    folder: &Path,
+) -> Result<()> {
     for architecture in architectures {
-        let program = tar::compile(root, architecture)?;
+        let program = compiler.compile(architecture, Linking::Static)?;
         report(&tar::build(root, &program, architecture, notices, folder)?);
     }
     Ok(())
@@ -141,16 +158,8 @@ fn built(package: PathBuf) -> Result<PathBuf> {
 }
 
 fn notices(root: &Path) -> Result<String> {
-    let platforms = ARCHITECTURES.map(tar::rust_target);
+    let platforms = ARCHITECTURES.map(binary::rust_target);
     notices::notices(root, &workspace::metadata(root, &platforms, true)?)
-}
-
-fn build(root: &Path) -> Result<PathBuf> {
-    let cargo = workspace::cargo(root, &["build", "--release", "--locked", "--package", "bramah"]);
-    if !Process::spawn(cargo)?.wait(LIMIT)? {
-        bail!("bramah does not build (see above)");
-    }
-    Ok(workspace::target(root)?.join("release").join("bramah"))
 }
 
 /// The version of the workspace.

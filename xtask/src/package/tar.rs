@@ -1,16 +1,13 @@
 //! Builds archives with a statically linked binary, which runs on any Linux distribution.
 
-use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
 use super::tools::Tool;
-use super::{LIMIT, output, version};
-use crate::processes::Process;
-use crate::workspace;
+use super::{output, version};
 
 /// Files of the repository that each archive contains.
 const FILES: [&str; 6] = [
@@ -35,46 +32,6 @@ pub(super) fn tools() -> Vec<Tool> {
         Tool::new("GNU tar", "tar", &["--version"]).if_output(|version| version.contains("GNU tar")),
         Tool::program("gzip"),
     ]
-}
-
-/// The tools for [`compile`].
-pub(super) fn compilers(architectures: &[&str]) -> Vec<Tool> {
-    let mut tools = Vec::new();
-    for &architecture in architectures {
-        if architecture == env::consts::ARCH {
-            tools.push(Tool::static_libc("cc"));
-        } else {
-            tools.push(Tool::static_libc(&cross_compiler(architecture)));
-            tools.push(Tool::rust_target(&rust_target(architecture)));
-        }
-    }
-    tools
-}
-
-pub(super) fn rust_target(architecture: &str) -> String {
-    format!("{architecture}-unknown-linux-gnu")
-}
-
-fn cross_compiler(architecture: &str) -> String {
-    format!("{architecture}-linux-gnu-gcc")
-}
-
-/// Compiles the binary for `architecture`, and returns its path.
-pub(super) fn compile(root: &Path, architecture: &str) -> Result<PathBuf> {
-    let mut cargo = workspace::cargo(root, &["rustc", "--release", "--locked", "--package", "bramah"]);
-    let mut folder = workspace::target(root)?;
-    // Without `--target`, cargo reuses the libraries of an ordinary release build.
-    if architecture != env::consts::ARCH {
-        let target = rust_target(architecture);
-        let linker = cross_compiler(architecture);
-        cargo.args(["--target", &target, "--config", &format!("target.{target}.linker='{linker}'")]);
-        folder.push(target);
-    }
-    cargo.args(["--bin", "bramah", "--", "-C", "target-feature=+crt-static"]);
-    if !Process::spawn(cargo)?.wait(LIMIT)? {
-        bail!("bramah does not build for {architecture} (see above)");
-    }
-    Ok(folder.join("release/bramah"))
 }
 
 /// Writes the archive into `folder`, and returns its path.
@@ -108,6 +65,7 @@ pub(super) fn build(
 mod tests {
     use super::*;
     use crate::package::testing::{folder_for, printed};
+    use crate::workspace;
 
     #[test]
     fn an_archive_has_the_binary_the_licences_and_the_units() {

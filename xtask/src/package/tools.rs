@@ -33,8 +33,7 @@ impl Tool {
     /// Rust's standard library for another platform.
     pub(super) fn rust_target(target: &str) -> Self {
         let name = format!("Rust's standard library for {target} (`rustup target add {target}`)");
-        let rustc = env::var("RUSTC").unwrap_or_else(|_| "rustc".to_owned());
-        Tool::new(&name, &rustc, &["--print", "target-libdir", "--target", target])
+        Tool::new(&name, &rustc(), &["--print", "target-libdir", "--target", target])
             .if_output(is_existing_path)
     }
 
@@ -52,6 +51,11 @@ impl Tool {
     fn is_installed(&mut self) -> bool {
         output(&mut self.probe).is_ok_and(|printed| (self.accepts)(String::from_utf8_lossy(&printed).trim()))
     }
+}
+
+/// The compiler that cargo uses.
+pub(super) fn rustc() -> String {
+    env::var("RUSTC").unwrap_or_else(|_| "rustc".to_owned())
 }
 
 /// Compilers print the path of a library even if it is not installed.

@@ -10,6 +10,7 @@ use super::rust_tests::{self, REAL_FAULTS};
 use super::step::{Outcome, Step, stream};
 use super::tiers::{Tier, Tiers};
 use super::{basic, one_crate};
+use crate::package::training::Training;
 use crate::processes::lock;
 use crate::shared_build::{self, Build, TestProgram, has_component};
 use crate::suite::condition::Condition;
@@ -271,6 +272,12 @@ impl Built<'_> {
         queues
             .real_time
             .extend(clients::INSTALLS.iter().map(|suite| self.client_step(suite, Condition::USUAL)));
+        queues.real_time.push(Box::new(|| {
+            problems("training of the packages", || {
+                let folder = self.binaries.join("training");
+                Training { program: &self.bramah(), folder: &folder }.run().map(|()| Vec::new())
+            })
+        }));
         queues.computing.extend::<[Pending<'a>; 2]>([
             Box::new(|| problems("features", || features::problems(self.root))),
             Box::new(|| problems("dependent", || dependent::check(self.root).map(|()| Vec::new()))),

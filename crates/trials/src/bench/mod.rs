@@ -42,7 +42,7 @@ use anyhow::{Context, Result, bail, ensure};
 use lexopt::Arg::Long;
 use lexopt::ValueExt;
 use serde_json::json;
-use xtask::{figures, processes, workspace};
+use xtask::{figures, package, processes, workspace};
 
 use self::bramah::Bramah;
 use self::cell::{Cell, System};
@@ -107,11 +107,13 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     // Each peer has other measurements, and therefore other arguments.
     let mut all: Vec<OsString> = arguments.raw_args()?.collect();
     let mut program = take_program(&mut all)?;
-    // Recorded figures are those of the program that users get.
-    let is_release =
-        all.extract_if(.., |word| word == "--release").count() > 0 || all.contains(&"--record".into());
+    let is_release = all.extract_if(.., |word| word == "--release").count() > 0;
     if is_release && program.is_none() {
         program = Some(workspace::optimised(&workspace::root()?, "release", "bramah", "bramah")?);
+    }
+    // Recorded figures are those of the program that users get.
+    if all.contains(&"--record".into()) && program.is_none() {
+        program = Some(package::debian_binary(&workspace::root()?)?);
     }
     let program = program.as_deref();
     let has = |flag: &str, value: &str| all.windows(2).any(|words| words[0] == flag && words[1] == value);

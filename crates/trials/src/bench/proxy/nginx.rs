@@ -24,7 +24,7 @@ const PACKAGES: [(&str, &str); 5] = [
     ("libnginx-mod-stream", STREAM),
     ("wrk", "/usr/bin/wrk"),
     ("nghttp2-client", "/usr/bin/h2load"),
-    ("nghttp2-server", "/usr/bin/nghttpd"),
+    ("nghttp2-server", "/usr/sbin/nghttpd"),
 ];
 
 /// Installs missing Debian packages, and returns the version of nginx.
