@@ -19,9 +19,10 @@ done
 [[ $folder ]] || exec "${arguments[@]}"
 
 # Unit tests compile their crate a second time, and most other tests spend their time in the libraries. Optimising them
-# takes longer than it saves. The tests of the checkers are the exception, because they search through millions of orders.
+# takes longer than it saves. The checkers and the model are exceptions, because they search through millions of orders.
 case $unit in
 crates/checkers/tests/*) ;;
+crates/cell/tests/model/*) arguments+=(-C opt-level=3) ;;
 *"(tests)" | */benches/* | */examples/*) arguments+=(-C opt-level=0) ;;
 esac
 

@@ -52,6 +52,7 @@ Usage: cargo xtask COMMAND [OPTIONS]
                                   and their installation, `dependent`, `portable`, and wider searches
   test CRATE [FILTER]  build and run only the tests of one crate, quick and slow, whose names contain FILTER
                          CRATE is a folder in crates/, or xtask; CRATE/lib, CRATE/it or CRATE/doc is only that kind of test
+                         cell/model is the model of the departures from Raft
                          --full   with wider searches
                          -- ARGUMENTS  for the test programs, such as --nocapture
   portable             type-check for macOS and Windows, and run the demo, `dev` and `lock` on the modules that they use

@@ -27,7 +27,8 @@ const BACKGROUND_NICENESS: i32 = 8;
 const REAL_TIME_STEPS: usize = 2;
 
 /// The test programs that only compute, or the module in them that does. They do not depend on real time.
-const COMPUTING: [(&str, &str); 7] = [
+const COMPUTING: [(&str, &str); 8] = [
+    ("cell/model", ""),
     ("cell/it", "storage::crashes::"),
     ("checkers/it", ""),
     ("checkers/lib", ""),

@@ -86,6 +86,7 @@ fn build_command<'a>(package: &'a str, kind: &str) -> Result<Vec<&'a str>> {
         "" => &["build", "--tests"],
         "lib" => &["test", "--no-run", "--lib"],
         "it" => &["build", "--test", "it"],
+        "model" => &["build", "--test", "model"],
         _ => bail!("{kind:?} is no kind of test: use lib, it or doc, or the crate alone"),
     };
     // The tests of the command line run its examples.

@@ -107,7 +107,7 @@ fn exists(test: &str, sources: &[&TextFile]) -> bool {
 
 /// `log` and `tail` for `src/log/tail.rs`; empty for the root of a crate.
 fn modules(file: &str) -> Option<Vec<&str>> {
-    let inside = file.strip_prefix("src/").or_else(|| file.strip_prefix("tests/it/"))?;
+    let inside = ["src/", "tests/it/", "tests/model/"].iter().find_map(|folder| file.strip_prefix(folder))?;
     let mut modules: Vec<&str> = inside.strip_suffix(".rs")?.split('/').collect();
     if matches!(modules.last(), Some(&("lib" | "main" | "mod"))) {
         modules.pop();

@@ -22,7 +22,6 @@ mod membership;
 mod outages;
 mod paused;
 mod priorities;
-mod raft_model;
 mod released;
 mod repair;
 mod folders;

@@ -1,10 +1,15 @@
 //! The departures from Raft as one small model, explored whole (guarantees G-1, G-2, G-21). docs/raft.md describes it.
+//!
+//! This is a program of its own, so that it can be optimised without the other tests.
 
 mod rules;
 mod state;
 mod steps;
 
-use std::time::Instant;
+use std::io::{Write, stdout};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
@@ -104,6 +109,23 @@ const LARGE: &[Bound] = &[
     Bound { elections: 1, prepared_votes: 1, crashes: 1, changes: 1, lost_folders: 1, ..NONE },
 ];
 
+/// Waits for a checker, and shows its progress, because `cargo xtask test` stops a program that stays silent.
+fn finish<C: Checker<Cell>>(mut checker: C) -> C {
+    let workers = checker.handles();
+    let (sender, ended) = mpsc::channel();
+    thread::spawn(move || sender.send(workers.into_iter().all(|worker| worker.join().is_ok())));
+    loop {
+        match ended.recv_timeout(Duration::from_secs(60)) {
+            Ok(true) => return checker,
+            // The test harness would hold back the output of `println!`.
+            Err(RecvTimeoutError::Timeout) => {
+                _ = writeln!(stdout(), "the model is at {} states", checker.unique_state_count())
+            }
+            _ => panic!("a thread of the checker has panicked"),
+        }
+    }
+}
+
 /// Guarantees G-1, G-2, G-21: in every order of events.
 #[test]
 fn the_departures_from_raft_are_safe() {
@@ -111,7 +133,7 @@ fn the_departures_from_raft_are_safe() {
     for &bound in if is_full { LARGE } else { SMALL } {
         let began = Instant::now();
         let checker = Cell { rules: Rules(None), bound }.checker();
-        let checked = checker.finish_when(HasDiscoveries::AnyFailures).threads(2).spawn_dfs().join();
+        let checked = finish(checker.finish_when(HasDiscoveries::AnyFailures).threads(2).spawn_dfs());
         checked.assert_properties();
         println!("{bound:?}: {} states in {:.0?}", checked.unique_state_count(), began.elapsed());
     }
