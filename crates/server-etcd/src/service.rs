@@ -285,11 +285,23 @@ impl Handler {
 
     /// Names the other cell or the embargo behind an error, to a caller that could otherwise do the operation.
     pub(crate) async fn refusal(&self, operation: &Operation, error: Error) -> Status {
-        let Some(obstacle) = self.cell().read(|state| obstacle(state, operation)) else {
-            return error.into();
-        };
-        let permitted = self.permit(|access| operation.permit(&access)).await;
-        permitted.err().unwrap_or_else(|| failures::of_obstacle(&obstacle))
+        let look = |state: &State| (obstacle(state, operation), self.may_do(state, operation));
+        match self.cell().read(look) {
+            (Some(obstacle), _) => {
+                let permitted = self.permit(|access| operation.permit(&access)).await;
+                permitted.err().unwrap_or_else(|| failures::of_obstacle(&obstacle))
+            }
+            // The state may be newer than the refusal. For example, entry 7 is a put into a mirror, entry 8 promotes
+            // the mirror, and this replica has applied both before the put's caller wakes up.
+            (None, true) if error == Error::PermissionDenied => failures::NO_LONGER_DENIED,
+            (None, _) => error.into(),
+        }
+    }
+
+    /// Whether neither another cell nor a missing permission keeps the caller from an operation.
+    fn may_do(&self, state: &State, operation: &Operation) -> bool {
+        state.permit_passing_on(operation).is_ok()
+            && self.caller.access(state).is_ok_and(|access| operation.permit(&access).is_ok())
     }
 
     /// A refusal changes nothing, so an operation that lacked room can be sent as a new call.

@@ -63,6 +63,12 @@ pub(crate) fn outcome(status: &Status) -> RequestOutcome {
     }
 }
 
+/// For a write that was denied, but would be permitted now. Its code is that of [`of_obstacle`], for the same reason.
+pub(crate) const NO_LONGER_DENIED: Status = Status::of(
+    Code::Unavailable,
+    "etcdserver: the write came just before the end of a mirror or a change of permissions; try again",
+);
+
 /// Clients repeat a call after this code, so that they go on when the wait is over or their address leads to the other cell.
 /// Patroni would take *permission denied* for a demand to sign in.
 pub(crate) fn of_obstacle(obstacle: &Obstacle) -> Status {

@@ -10,6 +10,7 @@ use bramah_server::{Server, ServerConfig, ServerOptions, TokenKey};
 use bramah_wire::mirrors::change_request::Verb;
 use bramah_wire::mirrors::mirrors_client::MirrorsClient;
 use bramah_wire::mirrors::{ChangeRequest, ListRequest, Source};
+use futures_util::future::join_all;
 use tonic::transport::Endpoint;
 
 use crate::http::get;
@@ -368,6 +369,33 @@ async fn etcd_clients_read_and_watch_mirrored_keys() -> Result<(), Error> {
         refusal.expect_err("read-only").to_string().contains("read-only mirror; write it in the cell east")
     );
     Ok(())
+}
+
+/// The front end learns of a refusal only after further entries, of which one may have ended the mirror.
+#[tokio::test]
+async fn etcd_clients_may_retry_a_write_that_was_refused_just_before_a_switch() -> Result<(), Error> {
+    let (east, in_east, west, in_west) = pair(1).await;
+    let keys = Mirrored::keys("k/");
+    in_west.add_mirror("east", &keys, &keys).await?;
+    in_west.wait_for_mirror(&keys, 0).await?;
+    let connect = async |site: &Site| bramah_etcd::Client::connect_in_plain_text(&site.addresses()[0]).await;
+    let sides = [connect(&east).await.expect("east"), connect(&west).await.expect("west")];
+    let put = pb::PutRequest { key: "k/a".into(), ..Default::default() };
+    let write = async |side: &bramah_etcd::Client| loop {
+        if let Err(refusal) = side.call(methods::PUT, &put).await {
+            assert_eq!(refusal.code, bramah_etcd::Code::Unavailable, "{refusal}");
+        }
+    };
+    let switch = async {
+        for client in [&in_west, &in_east].repeat(5) {
+            client.switch_mirror(&keys).await?;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        switched = switch => switched,
+        _ = join_all(sides.iter().cycle().take(32).map(write)) => unreachable!(),
+    }
 }
 
 #[tokio::test]
