@@ -293,6 +293,24 @@ fn describe(mirror: &MirrorStatus) -> String {
     format!("{} mirrors {} at revision {}", mirror.target, source(mirror), mirror.revision.unwrap_or(0))
 }
 
+/// A mirror without a revision may lack writes of any age. Its `age_ms` only says how long it has waited for a copy.
+fn age_ms(mirror: &MirrorStatus) -> Option<u64> {
+    mirror.revision.map(|_| mirror.age_ms)
+}
+
+/// Says which writes of its source a mirror may lack.
+fn missing_writes(mirror: &MirrorStatus) -> String {
+    match age_ms(mirror) {
+        Some(age_ms) => {
+            format!(
+                "writes that it acknowledged in the last {} may be missing",
+                since(age_ms.next_multiple_of(1_000))
+            )
+        }
+        None => "any of its writes may be missing".to_owned(),
+    }
+}
+
 /// A table, and below it why mirrors are not being updated.
 fn list(mirrors: &[MirrorStatus]) -> String {
     let mut table = table::new(["mirror", "source", "state", "revision", "age"]);
@@ -306,13 +324,8 @@ fn list(mirrors: &[MirrorStatus]) -> String {
             _ => "interrupted",
         };
         let revision = mirror.revision.map_or("-".to_owned(), |revision| revision.to_string());
-        table.add_row([
-            mirror.target.to_string(),
-            source(mirror),
-            state.to_owned(),
-            revision,
-            since(mirror.age_ms),
-        ]);
+        let age = age_ms(mirror).map_or("-".to_owned(), since);
+        table.add_row([mirror.target.to_string(), source(mirror), state.to_owned(), revision, age]);
         if !mirror.trouble.is_empty() {
             troubles += &format!("\n{}: {}", mirror.target, mirror.trouble);
         }
@@ -345,11 +358,7 @@ fn promoted(promotion: &Promotion, dry_run: bool) -> String {
         mirror.revision.map_or("no current copy".to_owned(), |revision| format!("revision {revision}"));
     let mut lines = vec![format!("{target} {is} writable, with {revision} of {}", source(mirror))];
     lines.push(match differences {
-        None => format!(
-            "{}: writes that it acknowledged in the last {} may be missing",
-            not_compared(promotion),
-            since(mirror.age_ms.next_multiple_of(1_000))
-        ),
+        None => format!("{}: {}", not_compared(promotion), missing_writes(mirror)),
         Some(0) if !source_mirrors.is_empty() => format!("{cell} has the same data"),
         Some(0) => {
             format!("nothing is missing, but {cell} still runs, and writes there will not arrive here")
@@ -360,13 +369,11 @@ fn promoted(promotion: &Promotion, dry_run: bool) -> String {
     });
     lines.extend(differing.iter().map(|name| format!("  {}", name.escape_debug())));
     lines.extend((*differences > Some(differing.len() as u64)).then(|| "  and more".to_owned()));
-    lines.extend(source_mirrors.iter().map(|upstream| {
-        format!(
-            "{cell} itself mirrors {}: writes of the last {} there may be missing",
-            source(upstream),
-            since(upstream.age_ms.next_multiple_of(1_000))
-        )
-    }));
+    lines.extend(
+        source_mirrors.iter().map(|upstream| {
+            format!("{cell} itself mirrors {}: {}", source(upstream), missing_writes(upstream))
+        }),
+    );
     lines.extend(
         (*deleted > 0).then(|| format!("{deletes} {} of {cell}", with_noun(*deleted, nouns(target).1))),
     );

@@ -321,6 +321,15 @@ fn a_restored_source_yields_to_a_cell_that_it_never_listed() {
     assert!(look_until(|| json(&in_west(&["mirror", "list"]))["mirrors"][0]["state"] == "paused", |is| *is));
     assert_fails(&in_west(&["set", "/x/f", "split"]), 1, &["read-only mirror"]);
 
+    // The new mirror has copied nothing, so it may lack writes of any age.
+    let as_text = |words: &[&str]| stdout(&run(&[&["--addresses", &west.addresses()], words].concat()));
+    let list = as_text(&["mirror", "list"]);
+    let row = Vec::from_iter(list.lines().nth(1).expect(&list).split_whitespace());
+    assert_eq!(row[2..], ["paused", "-", "-"], "{list}");
+    drop(home);
+    let preview = as_text(&["mirror", "promote", "--dry-run", "/x"]);
+    assert!(preview.contains("any of its writes may be missing"), "{preview}");
+
     drop(replica);
 }
 

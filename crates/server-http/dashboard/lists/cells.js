@@ -38,7 +38,8 @@ const mirrorTable = (mirrors) => table(mirrors, ({ target }) => name(target), [
   ["State", ({ state, trouble }) => html`<span class="dot ${STATES[state]}">${state}</span>
     ${trouble && html`<p class="reason">${prose(trouble)}</p>`}`, "health"],
   ["Revision", ({ revision }) => number(revision), "right"],
-  ["Age", ({ age_ms }) => duration(age_ms), "right"],
+  // A mirror without a revision may lack writes of any age.
+  ["Age", ({ revision, age_ms }) => duration(revision === null ? null : age_ms), "right"],
 ]);
 
 /** @param {Follower[]} followers */
