@@ -77,7 +77,8 @@ impl AccessSurvey {
         });
         let shared = are_nodes_shared(state).then(|| {
             "applications may change Consul's nodes, and so redirect each other's services: upgrade all replicas and agents, list the agents in /acl/agents, \
-             and run `bramah acl set --recursive --write agents --change-acl admins` on /services/.nodes and /services/.agents"
+             and run `bramah mkdir --parents DIRECTORY` and `bramah acl set --recursive DIRECTORY --write agents --change-acl admins` \
+             for both /services/.nodes and /services/.agents"
                 .to_owned()
         });
         about(ANONYMOUS, open).chain(about(TOPIC, shut.chain(shared))).collect()

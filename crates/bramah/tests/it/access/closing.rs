@@ -99,6 +99,26 @@ fn running_agents_keep_their_nodes_until_the_cell_is_closed() {
 }
 
 #[test]
+fn the_advice_about_shared_nodes_works_in_a_cell_that_never_had_an_agent() {
+    let site = Site::open(&[]);
+    site.api("").put("agent/service/register", json!({ "Name": "web" })).ok();
+    site.api("").put("kv/a", "1").ok();
+    site.admin("acl init --admin admin");
+    site.admin("rm -r /services/.agents");
+    let notice = "applications may change Consul's nodes";
+    site.expect_status(notice, true);
+
+    let status = stdout(&site.by("admin", "status"));
+    let advice = status.lines().find(|line| line.contains(notice)).expect(&status);
+    for command in advice.split('`').filter_map(|part| part.strip_prefix("bramah ")) {
+        for directory in ["/services/.nodes", "/services/.agents"] {
+            site.admin(&command.replace("DIRECTORY", directory));
+        }
+    }
+    site.expect_status(notice, false);
+}
+
+#[test]
 fn closing_names_the_agents_that_it_shuts_out_and_the_nodes_that_it_leaves() {
     let site = Site::open(&[]);
     let _agent = site.agent();
