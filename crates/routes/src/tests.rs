@@ -74,6 +74,7 @@ fn a_mistake_is_refused_with_its_line() {
         ("redirect = '/x'", 1, "either"),
         ("request_headers = { X-Forwarded-Sequencer = 'x' }", 3, "only the proxy"),
         ("[[route]]\nto = [{ service = 'a', leader = '/b' }]", 4, "one of"),
+        ("[[route]]\nto = [{ service = 'my_svc' }]", 4, "its directory in /services"),
         ("[[route]]\npath = '/'\nto = [{ address = 'a:1' }]", 3, "line 1 has the same host and path"),
     ] {
         let error = Table::parse(&format!("[[route]]\nto = [{{ service = 's' }}]\n{wrong}\n")).unwrap_err();

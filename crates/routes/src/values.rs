@@ -54,9 +54,12 @@ pub(crate) fn target(written: &WrittenTarget) -> Result<Target, String> {
     let WrittenTarget { service, tag, leader, address, weight, .. } = written;
     let backend = match (service, tag, leader, address) {
         (Some(service), tag, None, None) => {
-            valid_name("service", service)
-                .and(tag.as_deref().map_or(Ok(()), valid_tag))
-                .map_err(|it| it.to_string())?;
+            valid_name("service", service).map_err(|invalid| {
+                format!(
+                    "{invalid}; for a service of Consul's API, write the name of its directory in /services"
+                )
+            })?;
+            tag.as_deref().map_or(Ok(()), valid_tag).map_err(|invalid| invalid.to_string())?;
             Backend::Service { service: service.clone(), tag: tag.clone() }
         }
         (None, None, Some(path), None) => {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bramah_client::discovery::{
     CHECK_HOST, CHECK_PORT, CHECK_TLS, Check, Health, Instance, Probe, is_name, valid_id, valid_tag,
 };
+use bramah_server::internal::service_directory;
 use clap::{ArgGroup, Args, Subcommand};
 
 use super::RunArgs;
@@ -204,6 +205,11 @@ impl InstanceArgs {
 pub(crate) fn parse_service_name(text: &str) -> Result<String, String> {
     let problem = || "use 1 to 63 characters of a to z, 0 to 9 and '-', with no '-' at either end".to_owned();
     is_name(text).then(|| text.to_owned()).ok_or_else(problem)
+}
+
+/// Advice for a name that the registry refuses. Consul's API takes any name, and keeps the service under another one.
+pub(crate) fn name_in_registry(name: &str) -> String {
+    format!("if it is registered through Consul's API, its name here is {}", service_directory(name))
 }
 
 fn parse_id(text: &str) -> Result<String, String> {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bramah_client::discovery::{Registered, Snapshot};
+use bramah_client::discovery::{Registered, Snapshot, is_name};
 use bramah_proxy::{
     Acme, Chosen, Followed, HashBy, Limits, Listener, Mode, Options, PolicyKind, Proxy, Retries, Settings,
     Source, SourceError, SourceOptions, StartError, Stopped, Times, TlsSettings, UpstreamHttp,
@@ -20,7 +20,9 @@ use super::connect::{host_name, long_builder};
 use super::route_certificates::store_key;
 use super::server::{Signals, exit_with_parent, raise_open_files_limit};
 use super::service_manager;
-use crate::cli::{DEFAULT_DRAIN, LogArgs, LogFormatName, ProxyArgs, ProxyHttp, ProxyMode, Shared};
+use crate::cli::{
+    DEFAULT_DRAIN, LogArgs, LogFormatName, ProxyArgs, ProxyHttp, ProxyMode, Shared, name_in_registry,
+};
 use crate::log::{self, LogFormat};
 use crate::numbers::with_noun;
 use crate::output::{Failure, Printer};
@@ -259,7 +261,10 @@ async fn source(shared: &Shared, args: &ProxyArgs) -> Result<(Source, Option<Fol
     }
     match Source::of_cell(long_builder(shared, &format!("bramah proxy {flag}")), wanted, options).await {
         Ok(source) => Ok((source, None)),
-        Err(SourceError::Cell(error)) => Err(error.into()),
+        Err(SourceError::Cell(error)) => Err(match &args.service {
+            Some(name) if !is_name(name) => Failure::from(error).with_next(name_in_registry(name)),
+            _ => error.into(),
+        }),
         Err(error) => Err(Failure::refused(error.to_string())),
     }
 }

@@ -14,7 +14,9 @@ use super::connect::{client, long_client};
 use super::job::Signals;
 use super::stores::Api;
 use super::table;
-use crate::cli::{EtcdUser, InstanceArgs, InstanceName, ServiceCommand, Shared, parse_service_name};
+use crate::cli::{
+    EtcdUser, InstanceArgs, InstanceName, ServiceCommand, Shared, name_in_registry, parse_service_name,
+};
 use crate::log::{self, LogFormat};
 use crate::output::{Exit, Failure, Printer, until_reader_is_gone};
 
@@ -54,8 +56,7 @@ async fn directory_of(shared: &Shared, name: &str) -> Result<String, Failure> {
     if given_names(shared).await.contains_key(&directory) {
         return Ok(directory);
     }
-    let next = format!("if it is registered through Consul's API, its name here is {directory}");
-    Err(Failure::usage(format!("invalid service name {name:?}: {rule}")).with_next(next))
+    Err(Failure::usage(format!("invalid service name {name:?}: {rule}")).with_next(name_in_registry(name)))
 }
 
 /// The names that their owners gave to services, by their directories. Where the cell cannot tell, the directories serve.

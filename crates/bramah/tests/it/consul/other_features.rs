@@ -55,6 +55,8 @@ fn commands_show_the_keys_limit_them_and_tell_the_names_of_services() {
     assert!(stdout(&cell.run(&["service", "ls"])).contains("node_exporter"));
     assert_eq!(cell.json(&["service", "ls"])["services"][0]["service"], name);
     assert_fails(&cell.run(&["service", "lookup", "other_exporter"]), 2, &["other-exporter-"]);
+    let proxy = cell.run(&["proxy", "--service", "node_exporter", "--listen", "127.0.0.1:0"]);
+    assert_fails(&proxy, 1, &["not a valid name", name]);
 }
 
 #[test]
