@@ -15,7 +15,7 @@ use crate::{shared_build, workspace};
 
 /// The commit of the last release, which must be updated with each release. The APIs of the Go, Python and Java
 /// clients are compared with it too.
-pub(crate) const RELEASED: &str = "78e84bae";
+pub(crate) const RELEASED: &str = "68e6f148";
 
 /// Timeout of a build, and of the test.
 const LIMIT: Duration = Duration::from_secs(60 * 60);

@@ -148,6 +148,16 @@ mod tests {
         assert!(Ledger::open(Some(br#"{"format":2}"#), None).is_err_and(|why| why.contains("later release")));
     }
 
+    /// The decoder ignores a field that it does not know, so only encoding the ledger again shows that nothing was lost.
+    #[test]
+    fn the_file_of_a_release_is_read_completely() {
+        let released = include_bytes!("../tests/released/68e6f148/bramah-agent.json");
+        let decoded: Ledger = serde_json::from_slice(released).unwrap();
+        assert_eq!(String::from_utf8(decoded.encode()).unwrap(), str::from_utf8(released).unwrap());
+        let expected = Ledger::open(Some(released), None).unwrap().expected();
+        assert_eq!(Vec::from_iter(expected.services.keys()), ["filed", "web-1", "web-2"]);
+    }
+
     #[test]
     fn what_waits_is_bounded_and_a_repetition_takes_no_place() {
         let mut ledger = saved("first");

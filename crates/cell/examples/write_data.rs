@@ -10,13 +10,16 @@ use std::time::Duration;
 use bramah_cell::disk::RealDisk;
 use bramah_cell::internal::{propose_tagged, push_repeatable};
 use bramah_cell::{Cell, CellConfig, Change, LogOptions, Member, Requests, Tuning, WallClock, World};
-use bramah_machine::internal::{Conditions, NoteMembers, OpenOption, Tagged, consul};
+use bramah_machine::internal::access::Store;
+use bramah_machine::internal::{
+    Conditions, NoteMembers, OpenOption, RemoveUnusedService, SetPrefixQuota, Tagged, consul,
+};
 use bramah_machine::keyspace::{Call, Operation, Origin, Put, Step};
 use bramah_machine::mirror::{Action, Cursor, MirrorCommand, Scope};
 use bramah_machine::{
-    AclNames, Acquire, Answer, CellMap, Command, Creation, HandleId, Identity, Increment, Mode, Moment,
-    NodeKind, OpenNode, OpenSession, Path, Principal, Quota, Request, SessionId, SetAcl, SetContents,
-    SetQuota, State,
+    AclNames, Acquire, Answer, CellMap, Command, CreateDirectory, Creation, HandleId, Identity, Increment,
+    Mode, Moment, NodeKind, OpenNode, OpenSession, Path, Principal, Quota, Request, SessionId, SetAcl,
+    SetContents, SetQuota, State,
 };
 use bramah_wire::transport::{ReservedPorts, Tcp};
 use tokio::time::{Instant, sleep};
@@ -44,6 +47,10 @@ async fn main() {
     propose(&cell, Identity::Anonymous, put(1, "first")).await;
     fill_consuls_table(&cell).await;
     waiter.open_semaphore(&cell).await;
+    note(&cell, SetPrefixQuota { store: Store::Etcd, prefix: "fir".into(), quota: quota() }).await;
+    let unused = CreateDirectory { path: path("/services/unused"), parents: true };
+    propose(&cell, Identity::Anonymous, Command::CreateDirectory(unused)).await;
+    propose(&cell, Identity::Anonymous, write("/acl/revoked-tokens", b"generation 2 holder\n")).await;
     note(&cell, NoteMembers::Folders(vec![(3, 17)])).await;
     let map = "self released 0\ncell west 2 west.example:7501\nmount closed released west /far\n";
     propose(&cell, Identity::Anonymous, CellMap::write(map.into(), 0)).await;
@@ -78,6 +85,11 @@ async fn main() {
     propose(&cell, Identity::Anonymous, cell.read(|state| first_step(state, &west))).await;
     call_consul(&cell, 5, consul::Operation::End(CONSUL_SESSIONS[1])).await;
     note(&cell, NoteMembers::Folders(vec![(4, 23)])).await;
+    note(&cell, SetPrefixQuota { store: Store::Consul, prefix: "he".into(), quota: quota() }).await;
+    note(&cell, RemoveUnusedService { directory: path("/services/unused") }).await;
+    for generation in [1, 2] {
+        write_with_token(&cell, generation).await;
+    }
     archive(&cell, index, backups.join("segment-2")).await;
     cell.kill().await;
     fs::remove_file(data.join("lock")).expect("the replica has created it");
@@ -120,6 +132,25 @@ async fn fill_consuls_table(cell: &Cell) {
         new: Some(("instance".into(), "checks".into())),
     };
     call_consul(cell, 4, Operation::Edit(Edit(vec![file]))).await;
+}
+
+/// Only the token of generation 2 may write its file.
+async fn write_with_token(cell: &Cell, generation: u64) {
+    let identity = Identity::sessionless(Principal::named("holder").expect("a good name"), None);
+    let request = Request { identity, command: write(&format!("/generation-{generation}"), b"") };
+    let mut conditions = Conditions::NONE;
+    conditions.token = Some([9; 16]);
+    conditions.token_generation = generation;
+    submit_with(cell, request, &conditions).await;
+}
+
+async fn submit_with(cell: &Cell, request: Request, conditions: &Conditions) {
+    let encoded = request.encode_with(conditions).expect("it can be encoded");
+    let mut requests = Requests::default();
+    push_repeatable(&mut requests, &encoded).expect("it is small");
+    let (done, outcomes) = tokio::sync::oneshot::channel();
+    cell.submit(requests, Instant::now() + LIMIT, Box::new(|result| drop(done.send(result))));
+    outcomes.await.expect("the replica runs").expect("it leads alone");
 }
 
 async fn call_consul(cell: &Cell, number: u64, operation: consul::Operation) {
@@ -224,13 +255,7 @@ impl Session {
             OpenOption::Permits(NonZeroU32::new(3).expect("it is not zero")),
             OpenOption::Owner("thread 1".into()),
         ];
-        let request = Request { identity, command: Command::OpenNode(open) };
-        let encoded = request.encode_with(&conditions).expect("it can be encoded");
-        let mut requests = Requests::default();
-        push_repeatable(&mut requests, &encoded).expect("it is small");
-        let (done, outcomes) = tokio::sync::oneshot::channel();
-        cell.submit(requests, Instant::now() + LIMIT, Box::new(|result| drop(done.send(result))));
-        outcomes.await.expect("the replica runs").expect("it leads alone");
+        submit_with(cell, Request { identity, command: Command::OpenNode(open) }, &conditions).await;
     }
 
     async fn open_node(&mut self, cell: &Cell) -> HandleId {

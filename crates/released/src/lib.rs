@@ -9,3 +9,4 @@ mod r35e534df;
 mod r39d52ebc;
 mod rbbd31d00;
 mod r78e84bae;
+mod r68e6f148;

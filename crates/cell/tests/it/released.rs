@@ -13,9 +13,13 @@ use bramah_cell::disk::RealDisk;
 use bramah_cell::{
     Cell, CellConfig, Change, FolderError, LogOptions, Member, StartError, Tuning, WallClock, World,
 };
-use bramah_machine::internal::{EMBARGO_VERSION, consul, free_permit, owner_of, roster};
+use bramah_machine::internal::access::{Store, is_superseded};
+use bramah_machine::internal::{
+    EMBARGO_VERSION, SHARING_VERSION, consul, free_permit, owner_of, quotas, roster,
+};
 use bramah_machine::{
-    Answer, Command, HISTORY_VERSION, Identity, Increment, NEWEST_VERSION, Request, SessionId, State,
+    Answer, Command, HISTORY_VERSION, Identity, Increment, NEWEST_VERSION, Principal, Request, SessionId,
+    State,
 };
 use bramah_wire::transport::{Listener, Stream, Tcp, Transport};
 use futures_util::future::BoxFuture;
@@ -29,7 +33,8 @@ use crate::trio::{LIMIT, path};
 const FOLDERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
 
 /// The commit and the cell version of each.
-const RELEASES: [(&str, u32); 4] = [("d9361a8", 1), ("39d52ebc", 5), ("bbd31d00", 6), ("78e84bae", 7)];
+const RELEASES: [(&str, u32); 5] =
+    [("d9361a8", 1), ("39d52ebc", 5), ("bbd31d00", 6), ("78e84bae", 7), ("68e6f148", 8)];
 
 /// How many commands the session of the lock's holder had sent.
 const COMMANDS: u64 = 7;
@@ -165,7 +170,7 @@ fn holds_what_version_7_added(state: &State) {
     let instance = path("/services/web/host@web");
     assert_eq!(table.attachment(&instance).expect("it was attached"), "checks");
     let revision = state.node(&instance).expect("it was written").modified_revision;
-    // The rise to version 8 raises all indexes.
+    // The rise to version 8 raises all indexes, and from then on so does a change of ACLs.
     let stamp = table.stamps.of(&consul::Subject::Service("web".into()));
     assert!(stamp == revision || (state.version() > 7 && stamp > revision), "{stamp} for {revision}");
 
@@ -175,6 +180,18 @@ fn holds_what_version_7_added(state: &State) {
     let (session, handle, ..) = semaphore.holders().next().expect("it is held");
     assert_eq!(owner_of(state, session, handle), "thread 1");
     assert_eq!(free_permit(state, session, handle, 5), Ok(Some(2)), "it has three permits");
+}
+
+/// What only the folders of version 8 and later have.
+fn holds_what_version_8_added(state: &State) {
+    for (store, prefix) in [(Store::Etcd, "fir"), (Store::Consul, "he")] {
+        let found = quotas(state, store).map(|(prefix, quota, used)| (prefix, quota.nodes, used.nodes));
+        assert_eq!(Vec::from_iter(found), [(prefix.as_bytes(), Some(100), 1)]);
+    }
+    assert!(state.node(&path("/services/unused")).is_none(), "the leader removed it");
+    let holder = Principal::named("holder").expect("a good name");
+    assert_eq!([1, 2].map(|generation| is_superseded(state, &holder, generation)), [true, false]);
+    assert_eq!(["/generation-1", "/generation-2"].map(|it| state.node(&path(it)).is_some()), [false, true]);
 }
 
 /// Its host name cannot be looked up, so only the file `addresses` can lead to the learner.
@@ -214,6 +231,9 @@ async fn data_of_released_versions_opens() {
             }
             if version >= EMBARGO_VERSION {
                 cell.read(holds_what_version_7_added);
+            }
+            if version >= SHARING_VERSION {
+                cell.read(holds_what_version_8_added);
             }
             cell.stop().await;
         }
@@ -280,6 +300,9 @@ fn backups_and_archives_of_released_versions_replay() {
         if version >= EMBARGO_VERSION {
             assert_eq!(header.consul_keys, 2);
             holds_what_version_7_added(&last);
+        }
+        if version >= SHARING_VERSION {
+            holds_what_version_8_added(&last);
         }
     }
 }

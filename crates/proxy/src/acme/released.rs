@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
-use bramah_routes::internal::{Record, certificates_of, file_of_given, is_record};
+use bramah_balance::key_of;
+use bramah_routes::internal::{Record, certificates_of, file_of_further, file_of_given, is_record};
 use instant_acme::AccountCredentials;
 use rcgen::KeyPair;
 
-use super::steps::file_of_account;
+use super::steps::{file_of_account, file_of_lock};
 use crate::store::{Store, StoreKey};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/78e84bae");
@@ -41,6 +42,17 @@ fn records_are_read_completely() {
         assert_eq!(record(name).summary(name, THEN).unwrap().state, state);
         assert_eq!(String::from_utf8(record(name).encode()).unwrap(), read(name));
     }
+}
+
+/// Release 68e6f148 added the authority of a failure, and names that tell authorities apart.
+#[test]
+fn a_failure_keeps_its_authority() {
+    let stored = include_bytes!("../../tests/released/68e6f148/cell/failing.example");
+    let record = Record::decode(stored).unwrap();
+    assert_eq!(record.authority(), Some(AUTHORITY));
+    assert_eq!(record.encode(), stored);
+    assert_eq!(file_of_lock(AUTHORITY), ".lock-5fa1c5d8cb5b0b09");
+    assert_eq!(file_of_further("a.example", key_of(AUTHORITY.as_bytes())), ".a.example@5fa1c5d8cb5b0b09");
 }
 
 #[test]

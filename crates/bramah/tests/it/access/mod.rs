@@ -3,6 +3,7 @@
 mod closing;
 mod init;
 mod nodes;
+mod released;
 mod tenants;
 mod table;
 mod tokens;

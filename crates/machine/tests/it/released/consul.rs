@@ -12,7 +12,7 @@ use super::version_5::write;
 use super::{SENDER, kind};
 
 /// The sessions, by what their end does to their keys.
-const RELEASING: Uuid = Uuid([1; 16]);
+pub(super) const RELEASING: Uuid = Uuid([1; 16]);
 const DELETING: Uuid = Uuid([2; 16]);
 const LASTING: Uuid = Uuid([3; 16]);
 
@@ -55,7 +55,7 @@ fn txn(steps: &[(Verb, &str)]) -> Operation {
     Operation::Txn(steps.iter().map(step).collect())
 }
 
-fn creation(id: Uuid) -> Operation {
+pub(super) fn creation(id: Uuid) -> Operation {
     let terms = Terms {
         name: "worker".into(),
         node: "host".into(),
@@ -70,21 +70,21 @@ fn creation(id: Uuid) -> Operation {
 }
 
 impl History {
-    fn numbered(&self, operation: Operation) -> Call {
+    pub(super) fn numbered(&self, operation: Operation) -> Call {
         let number = self.entries.len() as u64;
         Call { origin: Origin { sender: SENDER, number, settled: number - 1 }, operation }
     }
 
-    fn consul(&mut self, operation: Operation) {
+    pub(super) fn consul(&mut self, operation: Operation) {
         self.tagged(self.numbered(operation)).unwrap();
     }
 
-    fn table(&self) -> &Table {
+    pub(super) fn table(&self) -> &Table {
         table(&self.state).unwrap()
     }
 
     /// Whether the transaction changes a key.
-    fn changes(&mut self, steps: &[(Verb, &str)]) -> bool {
+    pub(super) fn changes(&mut self, steps: &[(Verb, &str)]) -> bool {
         let before = self.table().revision;
         self.consul(txn(steps));
         self.table().revision > before

@@ -11,6 +11,7 @@ mod limits;
 mod version_5;
 mod version_6;
 mod version_7;
+mod version_8;
 
 use std::collections::BTreeSet;
 
@@ -26,16 +27,17 @@ use twox_hash::XxHash3_64;
 use crate::snapshot::snapshot_of;
 
 /// The versions of which a program was released.
-const RELEASED: [u32; 5] = [1, 4, 5, 6, 7];
+const RELEASED: [u32; 6] = [1, 4, 5, 6, 7, 8];
 
 type Tell = fn() -> History;
 
 /// The files with what a version added, and the history that each was recorded from.
-const ADDITIONS: [(&str, Tell); 4] = [
+const ADDITIONS: [(&str, Tell); 5] = [
     ("version-5-additions", version_5::told),
     ("version-6-additions", version_6::told),
     ("version-7-additions", version_7::told),
     ("version-7-consul", consul::told),
+    ("version-8-additions", version_8::told),
 ];
 
 /// The replica that gets the replies of the keyspace and of Consul's table.
