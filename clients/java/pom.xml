@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>example.bramah</groupId>
   <artifactId>bramah</artifactId>
-  <version>0.1.2</version>
+  <version>0.1.3</version>
   <name>Bramah for Java</name>
   <description>Locks, elections, counters and service registration in a Bramah cell</description>
   <licenses>

@@ -216,7 +216,7 @@ spec:
               app.kubernetes.io/name: bramah
       containers:
         - name: bramah
-          image: bramah:0.1.2
+          image: bramah:0.1.3
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:

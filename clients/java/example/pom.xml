@@ -15,7 +15,7 @@
     <dependency>
       <groupId>example.bramah</groupId>
       <artifactId>bramah</artifactId>
-      <version>0.1.2</version>
+      <version>0.1.3</version>
     </dependency>
   </dependencies>
 </project>
