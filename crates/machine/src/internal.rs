@@ -17,7 +17,8 @@ pub use crate::command::{
 };
 pub use crate::encoding::batch::{
     LogEntry, append_to_run, check_requests, decode_outcomes, decode_requests, decode_responses,
-    decode_touching, encode_outcomes, encode_responses, encode_tagged, max_batch_bytes, only_renews, revokes,
+    decode_touching, encode_outcomes, encode_responses, encode_tagged, max_batch_bytes, only_renews,
+    recorded_folders, revokes,
 };
 pub use crate::encoding::conditions::{Conditions, SessionStep};
 pub use crate::encoding::disguise::{Failure, TOKEN_REVOKED, WRONG_CELL, released, revealed, writes_map};

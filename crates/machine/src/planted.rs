@@ -175,10 +175,12 @@ pub enum Bug {
     ConsulWaiterSleeps,
     /// A call of Consul that is sent again after an election is done twice.
     ConsulCallRepeated,
+    /// A replica that joins takes full part from its first contact with the leader, with whatever part of the log it has.
+    PartialLogVotes,
 }
 
 /// All bugs with their names on the command line.
-pub const ALL: [(Bug, &str); 82] = [
+pub const ALL: [(Bug, &str); 83] = [
     (Bug::AcknowledgeBeforeSync, "acknowledge-before-sync"),
     (Bug::ForgottenVote, "forgotten-vote"),
     (Bug::MinorityWritesVote, "minority-writes-vote"),
@@ -261,6 +263,7 @@ pub const ALL: [(Bug, &str); 82] = [
     (Bug::ConsulIndexFalls, "consul-index-falls"),
     (Bug::ConsulWaiterSleeps, "consul-waiter-sleeps"),
     (Bug::ConsulCallRepeated, "consul-call-repeated"),
+    (Bug::PartialLogVotes, "partial-log-votes"),
 ];
 
 #[cfg(feature = "planted")]

@@ -29,7 +29,7 @@ use crate::error::StartError;
 use crate::events::Bounds;
 use crate::membership::{Participation, REPLACE_AFTER, Reconfiguration, Versions, identify};
 use crate::memory::Gauge;
-use crate::peers::{Gossip, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork, Target};
+use crate::peers::{Gossip, KnownFolders, Links, Local, MAX_ALLOWANCE, PeerAddresses, PeerNetwork, Target};
 use crate::policy::{SEGMENT_SHARE, archive_hold_bytes};
 use crate::raft::{CellRaft, Leadership, StateMachineAdapter, begin_log, follow_server_state, has_history};
 use crate::repair;
@@ -208,9 +208,11 @@ fn needed_at_start(tuning: &Tuning, snapshots: &SnapshotStore) -> Option<Needed>
 }
 
 /// How this replica still has to enter its cell; `None` if it takes part in everything.
-fn entrance_of(folder: &DataFolder) -> Option<Entrance> {
+fn entrance_of(folder: &DataFolder, log: &Log) -> Option<Entrance> {
     let forgets = |entrance: &Entrance| *entrance == Entrance::Replacing && planted::is(Bug::AmnesiacVoter);
-    folder.entrance().filter(|entrance| !forgets(entrance))
+    // Release 0.1.2 removed the marker before the log had the entry that admitted the folder.
+    let is_unfinished = log.last_index() < folder.id() && !planted::is(Bug::PartialLogVotes);
+    folder.entrance().or(is_unfinished.then_some(Entrance::Joining)).filter(|entrance| !forgets(entrance))
 }
 
 async fn build(
@@ -223,7 +225,7 @@ async fn build(
     spans: SpanRecorder,
 ) -> Result<(Cell, Tasks), StartError> {
     let Opened { folder, log, snapshots, mut state_machine, found, repairs } = opened;
-    let entrance = entrance_of(&folder);
+    let entrance = entrance_of(&folder, &log);
     let (machine, inherited_index) = (state_machine.machine(), log.last_index());
     if config.tuning.newest_version < LAPSE_VERSION && machine.read(State::delays_all_locks) {
         tracing::warn!(
@@ -251,7 +253,8 @@ async fn build(
         machine: Arc::clone(&machine),
         inherited_index,
         gossip: Gossip::default(),
-        folder: Mutex::new(folder.entrance().is_none().then(|| folder.id())),
+        folder: Mutex::new(folder.entrance().or(entrance).is_none().then(|| folder.id())),
+        known_folders: KnownFolders::new(Arc::clone(&machine)),
         is_superseded: watch::Sender::default(),
         leader_priority: DEFAULT_PRIORITY.into(),
         link_changes: Notify::new(),
@@ -274,6 +277,11 @@ async fn build(
         return Err(StartError::Snapshot(io::ErrorKind::OutOfMemory.into()));
     }
     let raft: CellRaft = raft.map_err(|error| StartError::Engine(error.to_string()))?;
+    if let Err(error) = network.links.local.known_folders.learn_unapplied(log.clone()).await {
+        let _ = raft.shutdown().await;
+        log.close().await;
+        return Err(StartError::Engine(error.to_string()));
+    }
     let (intake, submitted, barriers_asked) = Intake::new(&config.tuning);
     let (publish, leadership) = watch::channel(Leadership { role: "follower", ..Leadership::default() });
     let vitals = Vitals::new(raft.clone(), network.clone(), config.tuning.clone());

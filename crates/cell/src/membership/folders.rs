@@ -1,8 +1,9 @@
 //! Ties a data folder to one life of its replica (guarantee G-21).
 //!
 //! A folder's id is the index of the entry that admitted it, and 0 for a founder. A later folder thus has a greater id, and a member
-//! that has missed an admission refuses nobody by mistake. The leader records the ids of the voters. Each connection between members
-//! begins with a probe, in which both sides say which folder they know of the other. An earlier folder gets no further than that.
+//! that has missed an admission refuses nobody by mistake. The leader records the id before it gives a replica a vote
+//! (`reconfigure/new_voters.rs`), and each member reads the record from its log (`peers/known_folders.rs`). Each connection between
+//! members begins with a probe, in which both sides say which folder they know of the other. An earlier folder gets no further.
 
 use std::sync::Arc;
 
@@ -15,8 +16,9 @@ use crate::policy::View;
 use crate::replica::Replica;
 use crate::storage::disk;
 
-/// Has the leader record the folders in which voters have stored entries.
-pub(super) fn record_folders(replica: &Replica, view: &View) {
+/// Has the leader record the folders of the voters that lack a record: the founders, and those that got their vote from or
+/// with a release before 0.1.3.
+pub(super) fn record_missing_folders(replica: &Replica, view: &View) {
     let known = replica.machine.read(roster);
     let of_others =
         view.voters().filter(|peer| peer.matched.is_some()).map(|peer| (peer.id, peer.condition.folder));

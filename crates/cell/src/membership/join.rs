@@ -23,6 +23,8 @@
 //! **Joining.** The number of the replica must be that of a learner. The leader forgets how much of the log
 //! an earlier learner of that number had, and the replica accepts only this leader and later ones. Either
 //! nobody ever voted under that number, or a majority made it a learner and does not count on its votes.
+//! The replica neither stands nor votes until it has stored the entry that admitted it, because earlier
+//! entries may still name it as a voter.
 //!
 //! **Establishing.** All members of a new cell begin with the same log entry, and the first majority elects a
 //! leader. A replica may take part in this if the cell did not exist before this start of the replica,
@@ -47,6 +49,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bramah_machine::planted::{self, Bug};
 use bramah_wire::v1::introduce_reply::Standing as WireStanding;
 use bramah_wire::v1::readmit_request::Phase;
 use bramah_wire::v1::{IntroduceReply, IntroduceRequest, ReadmitReply, ReadmitRequest};
@@ -283,54 +286,22 @@ async fn be_replaced(replica: &Arc<Replica>, participation: &Participation) -> R
     }
 }
 
-/// Waits until this replica is a learner, and follows the leader that says so.
+/// Waits until this replica is a learner, and has stored the entry that says so.
 async fn join(replica: &Arc<Replica>, participation: &Participation) -> Result<(), Refused> {
-    // A leader let it in before it was started again. Until then it follows nobody, and its log is empty.
-    if participation.has_taken_part(&replica.raft) {
+    // An earlier process got that far, and ended before it removed the marker. The replica may be a voter by
+    // now, which no leader would admit again.
+    if (1..=replica.log.last_index()).contains(&replica.folder.id()) {
         return Ok(());
     }
     tracing::info!(replica = replica.id(), "joining: waiting to be added with `bramah member add`");
-    let mut begun = None;
-    loop {
-        let followed = async {
-            match begun {
-                Some((term, leader)) => follows(replica, term, leader).await,
-                None => std::future::pending().await,
-            }
-        };
-        let asked = async {
-            if begun.is_some() {
-                sleep(REMIND_EVERY).await;
-            }
-            // Ask again, because that leader may have died since, and this replica may have been removed. Or
-            // the leader reaches this replica late and makes it a voter: then every leader refuses the
-            // request, but it is not needed any more.
-            ask_members(replica, participation, Phase::Begin).await
-        };
-        let reply @ ReadmitReply { term, leader, .. } = tokio::select! {
-            () = followed => return Ok(()),
-            reply = asked => reply?,
-        };
-        begin_life(replica, reply).await;
-        begun = Some((term, leader));
-        participation.set(Part::Following { term, leader });
-    }
-}
-
-/// Waits until this replica follows this leader or a later one. Once this is on the disk, the replica follows
-/// no older leader, even if the marker in its folder is gone.
-async fn follows(replica: &Replica, term: u64, leader: ReplicaId) {
-    let mut metrics = replica.server_states.clone();
-    loop {
-        let vote = metrics.borrow_and_update().vote;
-        if vote.is_committed() && (vote.leader_id().term, vote.leader_id().node_id) >= (term, leader) {
-            return;
-        }
-        if metrics.changed().await.is_err() {
-            // openraft has stopped, and this replica will not enter the cell any more.
-            std::future::pending::<()>().await;
-        }
-    }
+    let reply @ ReadmitReply { term, leader, folder, .. } =
+        ask_members(replica, participation, Phase::Begin).await?;
+    begin_life(replica, reply).await;
+    participation.set(Part::Following { term, leader });
+    // The admission is committed, so every later leader sends the log too. A part of it is not enough: the
+    // founder of a cell that has grown would find itself the only voter, and lead a second cell.
+    replica.log.until_stored(if planted::is(Bug::PartialLogVotes) { 0 } else { folder }).await;
+    Ok(())
 }
 
 /// Asks the other members in turn until one of them, the leader, has done what this phase needs.

@@ -12,9 +12,9 @@
 //!    membership entry is replicated like any write.
 //! 3. The leader now accepts the request. It removes the learner and adds it again, so that openraft forgets
 //!    how much of the log an earlier replica with the same number had (`reconfigure/readmission.rs`). The
-//!    replica then gets the log, or first a snapshot.
+//!    replica then gets the log, or first a snapshot. It takes full part once it has stored that entry.
 //! 4. `bramah member promote` waits until the replica is at most 1,000 entries behind. The leader then
-//!    changes the voters.
+//!    records the id of its folder (`folders`), and changes the voters.
 
 mod change;
 mod versions;

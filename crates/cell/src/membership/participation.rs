@@ -95,6 +95,11 @@ impl Participation {
         *self.part.lock() == Part::Full
     }
 
+    /// Whether a leader has admitted the replica, or it needs no admission.
+    pub(super) fn is_admitted(&self) -> bool {
+        !matches!(*self.part.lock(), Part::None(_))
+    }
+
     /// Whether this replica has ever voted, or has more in its log than the first entry of every new cell.
     pub(crate) fn has_taken_part(&self, raft: &CellRaft) -> bool {
         // openraft's metrics say nothing of the past until it runs.

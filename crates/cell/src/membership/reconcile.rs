@@ -55,7 +55,7 @@ async fn follow_members(replica: &Arc<Replica>, participation: &Participation) {
             continue;
         }
         let since = *lonely_since.get_or_insert_with(Instant::now);
-        if since.elapsed() >= LONELY && participation.is_full() {
+        if since.elapsed() >= LONELY && participation.is_admitted() {
             lonely_since = Some(Instant::now());
             if is_removed(replica, participation).await {
                 let (id, name) = (replica.id(), &replica.config.cell);

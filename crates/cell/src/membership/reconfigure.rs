@@ -6,9 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bramah_machine::{BatchBuilder, BatchError, State};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResponse;
+use openraft::type_config::alias::CommittedLeaderIdOf;
 use openraft::{ChangeMembers, Membership, RaftMetrics};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -16,13 +19,14 @@ use tonic::Status;
 
 use super::change::{Change, ChangeError, MAX_MEMBERS, MAX_VOTERS};
 use super::versions::Versions;
-use crate::consensus::{Member, ReplicaId, TypeConfig};
+use crate::consensus::{EncodedBatch, Member, ReplicaId, TypeConfig};
 use crate::election::Elections;
 use crate::peers::PeerAddresses;
 use crate::policy;
 use crate::raft::{CellRaft, StateMachine};
 
 mod liveness;
+mod new_voters;
 mod raise_version;
 mod readmission;
 
@@ -423,6 +427,7 @@ impl Reconfiguration {
             return self.hand_over(&staying).await;
         }
         let gone = !voters.contains(&self.replica);
+        self.record_folders(&(&voters - &now), progress.deadline).await?;
         self.step(ChangeMembers::ReplaceAllVoters(voters.clone()), progress).await?;
         if gone { self.hand_over(&voters).await } else { Ok(()) }
     }
@@ -470,6 +475,35 @@ impl Reconfiguration {
             self.elections.hand_over_to(successor).await;
         }
         Err(ChangeError::NotLeader)
+    }
+
+    /// The term in which this replica leads.
+    fn leader_id(&self) -> Result<CommittedLeaderIdOf<TypeConfig>, ChangeError> {
+        Ok(self.raft.as_leader().map_err(|_| ChangeError::NotLeader)?.to_committed_leader_id())
+    }
+
+    /// Commits and applies an entry with one encoded request, if this replica still leads in that term.
+    async fn commit_alone(
+        &self,
+        request: Result<Vec<u8>, BatchError>,
+        leader: CommittedLeaderIdOf<TypeConfig>,
+        deadline: Instant,
+    ) -> Result<(), ChangeError> {
+        let began = Instant::now();
+        let mut batch = BatchBuilder::new();
+        request
+            .and_then(|request| batch.push_encoded(&request))
+            .map_err(|error| ChangeError::Refused { why: error.to_string() })?;
+        // This entry does not advance the time of the state. Other entries do.
+        let batch = EncodedBatch(batch.finish(self.machine.read(State::time_ms)));
+        let (responder, answer) = ProgressResponder::complete_only();
+        let write = self.raft.write(batch).with_leader(leader).responder(responder);
+        write.await.map_err(|_| ChangeError::Stopping)?;
+        match timeout_at(deadline, answer).await {
+            Ok(Ok(Ok(_))) => Ok(()),
+            Ok(_) => Err(ChangeError::NotLeader),
+            Err(_) => Err(ChangeError::Deadline { waited: began.elapsed() }),
+        }
     }
 
     async fn step(

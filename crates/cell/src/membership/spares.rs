@@ -11,7 +11,7 @@ use bramah_machine::internal::{
 use tokio::time::Instant;
 
 use super::change::{Change, ChangeError};
-use super::folders::record_folders;
+use super::folders::record_missing_folders;
 use super::reconfigure::{CHANGE_LIMIT, Reconfiguration, Standing};
 use crate::clock::retries::Reminder;
 use crate::consensus::ReplicaId;
@@ -39,7 +39,7 @@ pub(crate) async fn use_spares(replica: Arc<Replica>, reconfiguration: Arc<Recon
         loop {
             replica.ticks.next(CHECK_INTERVAL).await;
             let view = replica.elections.vitals.view();
-            record_folders(replica, &view);
+            record_missing_folders(replica, &view);
             end_roles(replica, reconfiguration, &view);
             if suspension(replica) == Some(Duration::ZERO) {
                 replica.note(&NoteMembers::EndSuspension);

@@ -182,6 +182,7 @@ impl PeerService {
                 "this replica has committed entries that the leader lacks",
             ));
         }
+        self.network.links.local.known_folders.learn(&rpc.entries);
         self.elections.vitals.hear(&rpc.vote, message.resigned, on);
         Ok(rpc)
     }
@@ -352,11 +353,7 @@ impl PeerApi for PeerService {
                 begin_readmission(&self.replica, reconfiguration, replica);
                 reconfiguration.restart_voter(replica, waits()).await?
             }
-            Phase::Join => {
-                // The answer has the id of the new folder.
-                self.network.links.to(replica).iter().for_each(|link| link.probe_now());
-                reconfiguration.restore_vote(replica, waits()).await?
-            }
+            Phase::Join => reconfiguration.restore_vote(replica, waits()).await?,
             Phase::Begin => reconfiguration.restart_learner(replica, waits()).await?,
             Phase::Unspecified => return Err(Status::invalid_argument("the readmission has no phase")),
         };
@@ -406,6 +403,7 @@ impl PeerApi for PeerService {
             peers: reconfiguration.peers(),
             entering: !participation.is_full(),
             attempt: participation.attempt(),
+            folder: self.replica.folder.id(),
             newest_version: reconfiguration.versions().newest(),
             ..IntroduceReply::default()
         }))

@@ -65,7 +65,7 @@ impl PeerService {
             leader_priority: Some(links.local.priority()).filter(|it| *it != DEFAULT_PRIORITY).map(u32::from),
             applies_late: view.applies_late(),
             folder: self.replica.folder.id(),
-            newest_folder: links.local.newest_folder_of(request.replica),
+            newest_folder: links.local.known_folders.newest_of(request.replica),
             scans_state: view.state.is_scanned,
             next_to_apply: Some(links.local.machine.next_index()),
             ..IntroduceReply::default()

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use bramah_machine::internal::roster;
 use bramah_machine::planted::{self, Bug};
 use bramah_wire::transport::{self, Listener, Stream, Timeouts, Transport};
 use bramah_wire::v1::peer_client::PeerClient;
@@ -21,6 +20,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::gossip::Gossip;
+use super::known_folders::KnownFolders;
 use super::round_trips::MAX_ALLOWANCE;
 use super::socket::SocketHandle;
 use crate::config::{CellConfig, World};
@@ -50,6 +50,7 @@ pub(crate) struct Local {
     pub(crate) gossip: Gossip,
     /// The id of the data folder, once the replica takes part with it.
     pub(crate) folder: Mutex<Option<u64>>,
+    pub(crate) known_folders: KnownFolders,
     /// Whether a member knows a later folder of this replica.
     pub(crate) is_superseded: watch::Sender<bool>,
     pub(crate) leader_priority: AtomicU8,
@@ -72,10 +73,6 @@ impl Local {
     /// The id of this replica's history; 0 if it has none yet.
     pub(crate) fn history(&self) -> u64 {
         self.machine.read(|state| state.history().id)
-    }
-
-    pub(crate) fn newest_folder_of(&self, member: ReplicaId) -> u64 {
-        self.machine.read(roster).folders.get(&member).copied().unwrap_or_default()
     }
 
     /// Refuses a connection with a member that knows a later folder of this replica (guarantee G-21).
@@ -151,6 +148,8 @@ impl From<Status> for Failure {
 pub(super) struct Probed {
     pub(super) reply: IntroduceReply,
     pub(super) round_trip: Duration,
+    /// The probe named this folder of the member, and the member has no earlier one.
+    pub(super) checked_folder: u64,
 }
 
 /// A connection whose other end is the expected member. Dropping it ends all calls on it.
@@ -200,6 +199,7 @@ impl Connection {
 
     async fn probe_with(&self, padding: Vec<u8>, local: &Local, limit: Duration) -> Result<Probed, Failure> {
         let own = local.config.members.iter().find(|(id, _)| *id == local.config.replica);
+        let newest_folder = local.known_folders.newest_of(self.member);
         let request = IntroduceRequest {
             cell: local.config.cell.clone(),
             cell_id: local.cell_id,
@@ -210,7 +210,7 @@ impl Connection {
             padding: padding.into(),
             history: local.history(),
             to: self.member,
-            newest_folder: local.newest_folder_of(self.member),
+            newest_folder,
             seeks_itself: None,
         };
         let began = Instant::now();
@@ -221,7 +221,7 @@ impl Connection {
             return Err(Failure::Stranger(Status::failed_precondition(message)));
         }
         local.check_folder(reply.newest_folder)?;
-        Ok(Probed { reply, round_trip: began.elapsed() })
+        Ok(Probed { reply, round_trip: began.elapsed(), checked_folder: newest_folder })
     }
 
     /// Waits until the connection has broken.

@@ -82,6 +82,8 @@ struct State {
     /// Small packets reach the member, and large ones do not.
     drops_large_packets: bool,
     connects: u64,
+    /// See [`Probed::checked_folder`].
+    checked_folder: u64,
 }
 
 /// The link to one member.
@@ -108,17 +110,26 @@ impl Link {
     /// # Errors
     /// Why the link is down. Nothing was sent then.
     pub(crate) async fn channel(&self, lane: Lane) -> Result<Channel, Status> {
+        // A connection to an earlier folder may be older than the record of the later one. It must bring no vote, so a probe
+        // has to name that record first (guarantee G-21).
+        let newest_folder = self.local.known_folders.newest_of(self.member);
+        let usable = |state: &State| {
+            state.channels[lane as usize].clone().filter(|_| state.checked_folder >= newest_folder)
+        };
         let mut state = self.state.subscribe();
-        if let Some(channel) = &state.borrow_and_update().channels[lane as usize] {
-            return Ok(channel.clone());
+        if let Some(channel) = usable(&state.borrow_and_update()) {
+            return Ok(channel);
+        }
+        if self.is_up() {
+            self.probe_now();
         }
         let settled = async {
             state.changed().await?;
-            state.wait_for(|now| now.up.is_err() || now.channels[lane as usize].is_some()).await.map(drop)
+            state.wait_for(|now| now.up.is_err() || usable(now).is_some()).await.map(drop)
         };
         let _ = timeout(CONNECT_WAIT + self.allowance(), settled).await;
         let state = self.state.borrow();
-        state.channels[lane as usize].clone().ok_or_else(|| match &state.up {
+        usable(&state).ok_or_else(|| match &state.up {
             Err(Down { stranger: Some(status), .. }) => status.clone(),
             Err(down) => Status::unavailable(down.problem.clone()),
             Ok(_) => Status::unavailable("the connection is being re-established"),
@@ -275,7 +286,14 @@ impl Link {
     pub(super) fn new(local: Arc<Local>, member: ReplicaId) -> Self {
         let up = Err(Down::begin(String::new(), Instant::now()));
         let channels = Default::default();
-        let state = State { address: String::new(), channels, up, drops_large_packets: false, connects: 0 };
+        let state = State {
+            address: String::new(),
+            channels,
+            up,
+            drops_large_packets: false,
+            connects: 0,
+            checked_folder: 0,
+        };
         Self {
             local,
             member,
@@ -339,7 +357,11 @@ impl Link {
         });
     }
 
-    pub(super) fn record_probe(&self, Probed { reply, round_trip }: Probed) {
+    pub(super) fn record_probe(&self, Probed { reply, round_trip, checked_folder }: Probed) {
+        self.state.send_if_modified(|state| {
+            // The calls that wait for a link that is down would take this for a failed attempt.
+            std::mem::replace(&mut state.checked_folder, checked_folder) != checked_folder && state.up.is_ok()
+        });
         self.record_round_trip(round_trip);
         if reply.leads && reply.loses_packets {
             self.local.gossip.hear_of_lossy_leader();

@@ -28,6 +28,7 @@ mod folders;
 mod healing;
 mod replication;
 mod restarts;
+mod returning;
 mod slow_disks;
 mod snapshots;
 mod stopping;

@@ -23,6 +23,7 @@ use crate::op::Op;
 use crate::results::outcome::Outcome;
 use crate::results::response::{Response, Stored};
 use crate::sessions::session::Identity;
+use crate::state::NoteMembers;
 use crate::version::NEWEST_VERSION;
 
 /// Maximum size of a batch of several requests in bytes.
@@ -87,6 +88,18 @@ impl LogEntry {
 /// Whether an entry revokes a session.
 pub fn revokes(entry: &LogEntry) -> bool {
     entry.tagged.iter().any(|(_, op)| matches!(op, Op::RevokeSession(_)))
+}
+
+/// The members whose folders the leader records in an encoded batch, with the ids. It decodes no other request.
+pub fn recorded_folders(encoded: &[u8]) -> Vec<(u64, u64)> {
+    let requests = split(encoded).map(|(_, requests)| requests).unwrap_or_default();
+    let notes = requests.into_iter().filter_map(tagged::of_leader::<NoteMembers>);
+    notes
+        .flat_map(|note| match note {
+            NoteMembers::Folders(folders) => folders,
+            NoteMembers::Suspend(_) | NoteMembers::EndSuspension | NoteMembers::Replaced(_) => Vec::new(),
+        })
+        .collect()
 }
 
 /// Whether an encoded batch does nothing but renew leases of the keyspace.

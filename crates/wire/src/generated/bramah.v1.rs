@@ -2746,7 +2746,7 @@ pub struct IntroduceReply {
     /// With `capacity_bytes`: its disk sets that, and not its memory. Missing: the lowest bit of the number says so.
     #[prost(bool, optional, tag = "31")]
     pub is_limited_by_disk: ::core::option::Option<bool>,
-    /// For probes: the id of its data folder.
+    /// The id of its data folder. Before release 0.1.3, only for probes.
     #[prost(uint64, tag = "32")]
     pub folder: u64,
     /// For probes: the id of the newest folder that it knows of the sender.

@@ -5,15 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_machine::{BatchBuilder, Command, OLDEST_VERSION, RaiseVersion, Request, State};
+use bramah_machine::{Command, OLDEST_VERSION, RaiseVersion, Request, State};
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
-use openraft::impls::ProgressResponder;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{CHANGE_LIMIT, Ids, Reconfiguration};
 use crate::clock::retries::Backoff;
-use crate::consensus::{EncodedBatch, ReplicaId};
+use crate::consensus::ReplicaId;
 use crate::leader::while_leading;
 use crate::membership::change::ChangeError;
 use crate::replica::Replica;
@@ -97,23 +96,20 @@ impl Reconfiguration {
         self.wait_for_committed_membership().await?;
         // First without taking a turn, so that a member that does not answer delays no change of the members.
         self.next_version().await?;
-        let leader = self.raft.as_leader().map_err(|_| ChangeError::NotLeader)?.to_committed_leader_id();
+        let leader = self.leader_id()?;
         let _turn = self.begin().await?;
         if self.has_unfinished() {
             return Err(ChangeError::UnderWay.into());
         }
         let to = self.next_version().await?;
         self.versions.propose(to);
-        let (responder, answer) = ProgressResponder::complete_only();
+        let raise = RaiseVersion { to };
+        let identity = raise.identity(rand::random_range(1..=u64::MAX));
+        let request = Request { identity, command: Command::RaiseVersion(raise) };
         // Only in the same term: another leader may have added a replica since all were asked, even if this
         // one leads again.
-        let write = self.raft.write(self.raising(to)?).with_leader(leader).responder(responder);
-        write.await.map_err(|_| ChangeError::Stopping)?;
-        match timeout(CHANGE_LIMIT, answer).await {
-            Ok(Ok(Ok(_))) => Ok(self.versions.current()),
-            Ok(_) => Err(ChangeError::NotLeader.into()),
-            Err(_) => Err(ChangeError::Deadline { waited: CHANGE_LIMIT }.into()),
-        }
+        self.commit_alone(request.encode(), leader, Instant::now() + CHANGE_LIMIT).await?;
+        Ok(self.versions.current())
     }
 
     /// The newest version that all members support, if it is newer than the cell's.
@@ -162,16 +158,5 @@ impl Reconfiguration {
 
     fn was_never_reached(&self, id: ReplicaId) -> bool {
         self.elections.vitals.network.links.to(id).is_ok_and(|link| link.status().connects == 0)
-    }
-
-    fn raising(&self, to: u32) -> Result<EncodedBatch, ChangeError> {
-        let refused = |error: bramah_machine::BatchError| ChangeError::Refused { why: error.to_string() };
-        let raise = RaiseVersion { to };
-        let identity = raise.identity(rand::random_range(1..=u64::MAX));
-        let request = Request { identity, command: Command::RaiseVersion(raise) };
-        let mut batch = BatchBuilder::new();
-        batch.push_encoded(&request.encode().map_err(refused)?).map_err(refused)?;
-        // This entry does not advance the time of the state. Other entries do.
-        Ok(EncodedBatch(batch.finish(self.machine.read(State::time_ms))))
     }
 }

@@ -92,7 +92,6 @@ impl Reconfiguration {
         tracing::info!(replica = id, "giving a replica its vote back once it has caught up");
         self.catch_up(id, Instant::now() + CATCH_UP_LIMIT).await.map_err(refusal)?;
         let _turn = self.begin().await.map_err(refusal)?;
-        waits.await?;
         self.check_members(&Ids::from([id])).map_err(refusal)?;
         let others = &self.voters().map_err(refusal)? - &Ids::from([id]);
         if self.machine.read(spares).contains(&id) {
@@ -104,8 +103,10 @@ impl Reconfiguration {
                 "the cell has the maximum number of voters: the replica remains a learner"
             );
         } else {
-            let voters = ChangeMembers::AddVoterIds(Ids::from([id]));
-            self.change(voters, Instant::now() + CHANGE_LIMIT).await.map_err(refusal)?;
+            let deadline = Instant::now() + CHANGE_LIMIT;
+            self.record_folders(&Ids::from([id]), deadline).await.map_err(refusal)?;
+            waits.await?;
+            self.change(ChangeMembers::AddVoterIds(Ids::from([id])), deadline).await.map_err(refusal)?;
         }
         let vote = self.raft.server_metrics().borrow_watched().vote;
         Ok(ReadmitReply {

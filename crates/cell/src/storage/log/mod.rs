@@ -169,7 +169,7 @@ struct Shared {
     spares: Mutex<Spares>,
     /// Notified of each change.
     reached: watch::Sender<LogProgress>,
-    /// Notified when the queue becomes shorter.
+    /// Notified when the queue becomes shorter, and after a purge.
     room: Notify,
     /// Why nothing can be written any more.
     broken: watch::Sender<Option<String>>,
@@ -396,6 +396,11 @@ impl Log {
     /// Whether the entry with this index has been purged.
     pub(crate) fn is_purged(&self, index: u64) -> bool {
         self.shared.tail.lock().purged.is_some_and(|purged| index <= purged.index)
+    }
+
+    /// Waits until the entry with this index is on disk: in the log, or in the snapshot for which it was purged.
+    pub(crate) async fn until_stored(&self, index: u64) {
+        self.shared.until(|tail| tail.is_stored(index)).await;
     }
 
     /// The number of bytes waiting to be written to disk.

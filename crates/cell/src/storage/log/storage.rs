@@ -37,7 +37,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Waits until the queue meets a condition, which is checked whenever it becomes shorter.
+    /// Waits for a condition, which is checked whenever entries have been written or purged.
     pub(super) async fn until(&self, condition: impl Fn(&Tail) -> bool) {
         loop {
             let room = self.room.notified();
@@ -222,6 +222,8 @@ impl RaftLogStorage<TypeConfig> for Log {
             }
             tail.purge(upto);
             Ok(Some(Job::Purge { upto }))
-        })
+        })?;
+        self.shared.room.notify_waiters();
+        Ok(())
     }
 }

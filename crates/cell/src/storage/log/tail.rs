@@ -163,6 +163,13 @@ impl Tail {
         Some(LogId { leader_id: slot.leader_id, index })
     }
 
+    /// Whether the entry with this index is on disk, or has been purged.
+    pub(super) fn is_stored(&self, index: u64) -> bool {
+        let slot = index.checked_sub(self.first).and_then(|at| self.slots.get(usize::try_from(at).ok()?));
+        slot.is_some_and(|slot| slot.place != Place::NOWHERE)
+            || self.purged.is_some_and(|purged| index <= purged.index)
+    }
+
     /// The size of the entries from `index` on.
     pub(super) fn bytes_since(&self, index: u64) -> u64 {
         let at = usize::try_from(index.saturating_sub(self.first)).unwrap_or(usize::MAX);

@@ -104,6 +104,10 @@ impl Replica {
         Replica { id, cell, plug, sync_ms, config, world, disk }
     }
 
+    pub(crate) fn remove_file(&self, path: &str) {
+        let _ = self.world.disk.remove(path.as_ref());
+    }
+
     /// The leader that this replica names.
     pub(crate) fn leader(&self) -> Option<ReplicaId> {
         self.cell.leadership().borrow().leader.as_ref().map(|(id, _)| *id)

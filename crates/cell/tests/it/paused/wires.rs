@@ -28,6 +28,8 @@ pub(crate) struct Path {
     pub(crate) delay: Duration,
     /// Larger writes do not pass, and hold up their connection. Zero blocks the path.
     pub(crate) largest: Option<usize>,
+    /// Each connection is held up once it has carried this much.
+    pub(crate) bytes_per_connection: Option<usize>,
     /// This share of the writes waits for one retransmission, evenly spread.
     pub(crate) loss_percent: u32,
     /// New connections are refused.
@@ -117,7 +119,10 @@ impl Wires {
     }
 
     async fn passes(&self, way: (ReplicaId, ReplicaId), bytes: usize) {
-        let fits = |path: &Path| path.largest.is_none_or(|largest| bytes <= largest);
+        self.lets_pass(way, |path| path.largest.is_none_or(|largest| bytes <= largest)).await;
+    }
+
+    async fn lets_pass(&self, way: (ReplicaId, ReplicaId), fits: impl Fn(&Path) -> bool + Copy) {
         let _ = self.paths.subscribe().wait_for(|paths| paths.get(&way).is_none_or(fits)).await;
     }
 
@@ -139,10 +144,14 @@ impl Wires {
             }
         };
         let writing = async {
+            let mut carried = 0;
             while let Some((due, bytes)) = under_way.recv().await {
                 if due > Instant::now() {
                     sleep_until(due).await;
                 }
+                carried += bytes.len();
+                self.lets_pass(way, |path| path.bytes_per_connection.is_none_or(|most| carried <= most))
+                    .await;
                 self.passes(way, bytes.len()).await;
                 let _ = to.write_all(&bytes).await;
             }

@@ -135,6 +135,16 @@ pub(crate) fn split(request: &[u8]) -> Option<(Identity, &[u8])> {
     }
 }
 
+/// The arguments of an encoded request, if it is this command without a sender, as a leader proposes it.
+pub(crate) fn of_leader<T: Tagged>(request: &[u8]) -> Option<T> {
+    // `Identity::Anonymous` is the first variant. Testing its byte spares decoding the senders of all other requests.
+    let ((marker, tag), rest) = postcard::take_from_bytes::<(u32, u32)>(request.strip_prefix(&[0])?).ok()?;
+    if (marker, tag) != (MARKER, T::TAG) {
+        return None;
+    }
+    arguments(postcard::from_bytes(rest).ok()?).ok()
+}
+
 /// Decodes a command that [`split`] found, and returns the bytes that follow it.
 pub(crate) fn decode(command: &[u8]) -> Result<(Op, &[u8]), String> {
     let ((tag, arguments), rest) = postcard::take_from_bytes(command).map_err(|error| error.to_string())?;
