@@ -77,7 +77,7 @@ impl Model for Cell {
                 },
             ));
         }
-        if self.bound.lost_folders > 0 {
+        if self.bound.replacements > 0 {
             properties.push(Property::sometimes("a readmitted replica leads", |_, state: &State| {
                 state.leaders().any(|(id, leader, _)| {
                     leader.part == Part::Full
@@ -85,28 +85,52 @@ impl Model for Cell {
                 })
             }));
         }
+        if self.bound.rejoins > 0 && self.bound.demotions > 0 && self.bound.partial_logs > 0 {
+            properties.push(Property::sometimes(
+                "a learner's log names it as the only voter",
+                |_, state: &State| {
+                    (0..).zip(&state.replicas).any(|(id, replica)| replica.voters().new == Set::of([id]))
+                },
+            ));
+        }
         properties
     }
 }
 
-const NONE: Bound =
-    Bound { elections: 0, writes: 0, prepared_votes: 0, crashes: 0, changes: 0, lost_folders: 0 };
+const NONE: Bound = Bound {
+    elections: 0,
+    writes: 0,
+    prepared_votes: 0,
+    crashes: 0,
+    changes: 0,
+    demotions: 0,
+    replacements: 0,
+    rejoins: 0,
+    partial_logs: 0,
+};
 const ELECTION: Bound = Bound { elections: 1, writes: 1, ..NONE };
+
+/// The founder is demoted, loses its folder, and gets only a part of the log.
+const REJOIN: Bound = Bound { elections: 1, demotions: 1, rejoins: 1, partial_logs: 1, ..NONE };
 
 const SMALL: &[Bound] = &[
     Bound { elections: 2, writes: 1, prepared_votes: 1, crashes: 1, ..NONE },
     Bound { elections: 2, changes: 1, ..NONE },
     Bound { elections: 1, prepared_votes: 1, crashes: 1, changes: 1, ..NONE },
-    Bound { elections: 1, lost_folders: 1, ..NONE },
+    Bound { elections: 1, replacements: 1, partial_logs: 1, ..NONE },
+    Bound { crashes: 1, ..REJOIN },
+    Bound { elections: 1, changes: 1, rejoins: 1, ..NONE },
 ];
 
 /// For `cargo xtask test --full`.
 const LARGE: &[Bound] = &[
     Bound { elections: 3, writes: 1, prepared_votes: 2, crashes: 2, ..NONE },
-    Bound { elections: 2, lost_folders: 1, ..NONE },
+    Bound { elections: 2, replacements: 1, partial_logs: 1, ..NONE },
     Bound { elections: 2, prepared_votes: 1, crashes: 1, changes: 1, ..NONE },
-    // All five departures act together.
-    Bound { elections: 1, prepared_votes: 1, crashes: 1, changes: 1, lost_folders: 1, ..NONE },
+    Bound { elections: 2, ..REJOIN },
+    Bound { changes: 1, ..REJOIN },
+    // Prepared votes, reads, a change of the voters and a readmission act together.
+    Bound { elections: 1, prepared_votes: 1, crashes: 1, changes: 1, replacements: 1, ..NONE },
 ];
 
 /// Waits for a checker, and shows its progress, because `cargo xtask test` stops a program that stays silent.
@@ -148,13 +172,15 @@ fn a_bug_in_each_departure_is_found() {
         (Bug::SettledVoteStaysPrepared, Bound { crashes: 1, prepared_votes: 1, ..ELECTION }, NOTHING_LOST),
         (Bug::MinorityConfirmsRead, ELECTION, NOTHING_STALE),
         (Bug::OutdatedVotersConfirmRead, Bound { changes: 1, ..ELECTION }, NOTHING_STALE),
-        (Bug::EmptiedReplicaVotes, Bound { lost_folders: 1, ..ELECTION }, NOTHING_LOST),
+        (Bug::EmptiedReplicaVotes, Bound { replacements: 1, ..ELECTION }, NOTHING_LOST),
         (
             Bug::ReadmittedFollowsAnyLeader,
-            Bound { elections: 1, changes: 1, lost_folders: 1, ..NONE },
+            Bound { elections: 1, changes: 1, replacements: 1, ..NONE },
             NOTHING_STALE,
         ),
-        (Bug::EarlierFolderVotes, Bound { elections: 1, lost_folders: 1, ..NONE }, NOTHING_STALE),
+        (Bug::EarlierFolderVotes, Bound { elections: 1, replacements: 1, ..NONE }, NOTHING_STALE),
+        (Bug::FolderRecordedLate, Bound { elections: 1, replacements: 1, ..NONE }, NOTHING_LOST),
+        (Bug::PartialLogVotes, REJOIN, NOTHING_LOST),
     ] {
         let checker = Cell { rules: Rules(Some(bug)), bound }.checker();
         let checked = checker.finish_when(HasDiscoveries::AllOf([property].into())).spawn_bfs().join();

@@ -1,6 +1,6 @@
 //! What the model knows of a cell at one moment.
 
-use super::rules::{Ballot, Ballots, Part, REPLICAS, Set, Voters};
+use super::rules::{Ballot, Ballots, Entrance, Part, REPLICAS, Set, Voters};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Content {
@@ -9,7 +9,7 @@ pub(super) enum Content {
     Voters(Voters),
     /// Removes this learner and adds it again.
     Admission(u8),
-    /// Records the id of this voter's new folder.
+    /// Records the id of this replica's new folder.
     Folder(u8),
 }
 
@@ -51,6 +51,10 @@ pub(super) enum Role {
 pub(super) struct Folder {
     pub(super) vote: Ballot,
     pub(super) log: Vec<Entry>,
+    /// How the replica has yet to enter the cell.
+    pub(super) marker: Option<Entrance>,
+    /// The length of the log up to the entry that admitted the folder; 0 if none did.
+    pub(super) id: u8,
     /// Whether the replica has run on another folder since.
     pub(super) is_earlier: bool,
 }
@@ -67,7 +71,8 @@ pub(super) struct Replica {
 
 impl Replica {
     /// As it starts. It never resumes to lead.
-    pub(super) fn on(folder: Folder, part: Part) -> Replica {
+    pub(super) fn on(folder: Folder) -> Replica {
+        let part = folder.marker.map_or(Part::Full, Part::None);
         let votes = Ballots { given: folder.vote, on_disk: folder.vote };
         Replica { folder, votes, settling: None, role: Role::Follower, part }
     }
@@ -100,6 +105,17 @@ impl Replica {
         &self.log()[..self.log().iter().rposition(is_change).map_or(0, |place| place + 1)]
     }
 
+    /// A record counts as soon as it is in the log, like the change of the voters that follows it.
+    pub(super) fn knows_folder(&self, id: u8) -> bool {
+        self.log().iter().any(|entry| entry.content == Content::Folder(id))
+    }
+
+    /// Takes full part from now on.
+    pub(super) fn enter(&mut self) {
+        self.folder.marker = None;
+        self.part = Part::Full;
+    }
+
     pub(super) fn may_give(&self, ballot: Ballot) -> bool {
         ballot >= self.votes.given && (self.settling.is_none() || self.votes.is_prepared(ballot))
     }
@@ -116,8 +132,14 @@ pub(super) struct Bound {
     pub(super) crashes: u8,
     /// A learner is promoted, in addition to the voters or in the place of one.
     pub(super) changes: u8,
-    /// At most one.
-    pub(super) lost_folders: u8,
+    /// A voter becomes a learner.
+    pub(super) demotions: u8,
+    /// A replica loses its folder, and starts with `--replace`. A bound has at most one of these or of the next.
+    pub(super) replacements: u8,
+    /// A replica loses its folder, and starts with `--join`.
+    pub(super) rejoins: u8,
+    /// Any other time, a follower takes the leader's whole log.
+    pub(super) partial_logs: u8,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -132,14 +154,18 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Replica 0 leads in term 1, and replica 3 is a learner.
+    /// Replica 2 has founded the cell alone. Now it has three voters, of which replica 0 leads in term 1, and the learner 3.
     pub(super) fn first(left: Bound) -> State {
+        let founder = Ballot { term: 0, replica: 2 };
         let leader = Ballot { term: 1, replica: 0 };
-        let three = Set::of(0..3);
-        let log = vec![Entry { leader, content: Content::Voters(Voters { old: three, new: three }) }];
-        let folder = Folder { vote: leader, log: log.clone(), is_earlier: false };
-        let mut replicas = std::array::from_fn(|_| Replica::on(folder.clone(), Part::Full));
-        replicas[0].role = Role::Leader(Lead { matched: [1; _], read_index: 1, ..Lead::default() });
+        let naming = |voters: Set| Content::Voters(Voters { old: voters, new: voters });
+        let log = vec![
+            Entry { leader: founder, content: naming(Set::of([founder.replica])) },
+            Entry { leader, content: naming(Set::of(0..3)) },
+        ];
+        let folder = Folder { vote: leader, log: log.clone(), ..Folder::default() };
+        let mut replicas = std::array::from_fn(|_| Replica::on(folder.clone()));
+        replicas[0].role = Role::Leader(Lead { matched: [2; _], read_index: 2, ..Lead::default() });
         State { replicas, lost: None, left, acknowledged: log, has_lost_entry: false }
     }
 
@@ -161,11 +187,5 @@ impl State {
     /// Whether a read at this leader would miss something that was acknowledged.
     pub(super) fn is_stale(&self, lead: &Lead) -> bool {
         usize::from(lead.read_index) < self.acknowledged.len()
-    }
-
-    /// Whether a member has the committed record of the new folder of `id`.
-    pub(super) fn knows_folder(&self, member: &Replica, id: u8) -> bool {
-        let mut committed = member.log().iter().zip(&self.acknowledged).take_while(|(own, all)| own == all);
-        committed.any(|(entry, _)| entry.content == Content::Folder(id))
     }
 }

@@ -29,6 +29,10 @@ pub(super) enum Bug {
     ReadmittedFollowsAnyLeader,
     /// Nobody compares the ids of folders.
     EarlierFolderVotes,
+    /// The leader records a folder only after its replica has got a vote.
+    FolderRecordedLate,
+    /// A replica that joins takes full part with the first entries that it gets.
+    PartialLogVotes,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,10 +52,11 @@ pub(super) enum Step {
     EndSettling(u8),
     Crash(u8),
     Write(u8),
-    /// The follower takes the leader's whole log.
+    /// The follower takes this much of the leader's log.
     Replicate {
         leader: u8,
         follower: u8,
+        length: u8,
     },
     /// The follower sends its vote along with a read, or answers a heartbeat.
     Confirm {
@@ -62,9 +67,17 @@ pub(super) enum Step {
         leader: u8,
         to: Set,
     },
+    Demote {
+        leader: u8,
+        voter: u8,
+    },
+    RecordFolder {
+        leader: u8,
+        replica: u8,
+    },
     /// The leader ends a joint change, or takes a request to its next stage.
     Proceed(u8),
-    LoseFolder(u8),
+    LoseFolder(u8, Entrance),
     Ask {
         leader: u8,
         replica: u8,
@@ -91,14 +104,7 @@ impl Rules {
                 Role::Leader(lead) => self.of_leader(state, id, lead, steps),
             }
         }
-        if let Some((id, _)) = state.lost {
-            // Guarantee G-21 does not cover a member that counts on the new folder, but does not know its id yet.
-            let is_exposed = |member: &Replica| {
-                let is_readmitted = member.log().iter().any(|entry| entry.content == Content::Admission(id));
-                is_readmitted && member.voters().has(id) && !state.knows_folder(member, id)
-            };
-            steps.extend((!state.replicas.iter().any(is_exposed)).then_some(Step::MountEarlierFolder));
-        }
+        steps.extend(state.lost.is_some().then_some(Step::MountEarlierFolder));
     }
 
     fn of_any_replica(self, state: &State, id: u8, steps: &mut Vec<Step>) {
@@ -113,7 +119,10 @@ impl Rules {
             steps.push(Step::BeginSettling(id));
         }
         steps.extend((state.left.crashes > 0).then_some(Step::Crash(id)));
-        steps.extend((state.left.lost_folders > 0).then_some(Step::LoseFolder(id)));
+        steps.extend((state.left.replacements > 0).then_some(Step::LoseFolder(id, Entrance::Replacing)));
+        // A start with `--join` fails unless the first member that answers takes the replica for a learner.
+        let may_join = state.replicas.iter().any(|member| !member.voters().has(id));
+        steps.extend((state.left.rejoins > 0 && may_join).then_some(Step::LoseFolder(id, Entrance::Joining)));
     }
 
     fn of_candidate(self, state: &State, candidate: u8, granted: Set, steps: &mut Vec<Step>) {
@@ -139,32 +148,56 @@ impl Rules {
         for (follower, other) in self.reachable(state, leader) {
             let is_behind = usize::from(lead.matched[usize::from(follower)]) < own.log().len();
             if is_behind && self.may_follow(other, ballot) && other.may_give(ballot) {
-                steps.push(Step::Replicate { leader, follower });
+                let whole = own.log().len() as u8;
+                let common =
+                    own.log().iter().zip(other.log()).take_while(|(own, other)| own == other).count();
+                let parts = (common as u8 + 1..whole).filter(|_| state.left.partial_logs > 0);
+                steps.extend(parts.chain([whole]).map(|length| Step::Replicate { leader, follower, length }));
             }
             if state.is_stale(lead) && other.votes.given == ballot && !lead.confirmed.has(follower) {
                 steps.push(Step::Confirm { leader, follower });
             }
         }
-
         // The members change again only when their last change is committed.
-        if !state.acknowledged.starts_with(own.until_last_change()) {
-            return;
+        if state.acknowledged.starts_with(own.until_last_change()) {
+            self.of_membership(state, leader, lead, steps);
         }
+    }
+
+    fn of_membership(self, state: &State, leader: u8, lead: &Lead, steps: &mut Vec<Step>) {
+        let own = state.replica(leader);
         let voters = own.voters();
         if voters.is_joint() || lead.request.is_some() {
             return steps.push(Step::Proceed(leader));
         }
+        // A leader hands its role over before it is demoted.
+        let demoted =
+            (0..REPLICAS).filter(|voter| state.left.demotions > 0 && voters.has(*voter) && *voter != leader);
+        steps.extend(demoted.map(|voter| Step::Demote { leader, voter }));
         for (replica, other) in self.reachable(state, leader) {
+            let ask = |stage| Step::Ask { leader, replica, stage };
+            match other.part {
+                Part::None(Entrance::Joining) if voters.has(replica) => {}
+                Part::None(Entrance::Joining) => steps.push(ask(Stage::Admitting)),
+                Part::None(_) => steps.push(ask(Stage::TakingVote)),
+                Part::Following { .. } | Part::Full => {}
+            }
+
             let has_caught_up =
                 usize::from(lead.matched[usize::from(replica)]) >= own.until_last_change().len();
-            match other.part {
-                Part::None(_) => steps.push(Step::Ask { leader, replica, stage: Stage::TakingVote }),
-                Part::Following { .. } if has_caught_up => {
-                    steps.push(Step::Ask { leader, replica, stage: Stage::ReturningVote });
-                }
-                _ => {}
+            let asks_for_vote = matches!(other.part, Part::Following { .. })
+                && other.folder.marker == Some(Entrance::Replacing);
+            let may_be_promoted = state.left.changes > 0 && !voters.has(replica);
+            if !has_caught_up || !(asks_for_vote || may_be_promoted) {
+                continue;
             }
-            if state.left.changes > 0 && has_caught_up && !voters.has(replica) {
+            let needs_record = other.folder.id > 0 && !self.has(Bug::FolderRecordedLate);
+            if needs_record && !own.knows_folder(replica) {
+                steps.push(Step::RecordFolder { leader, replica });
+                continue;
+            }
+            steps.extend(asks_for_vote.then_some(ask(Stage::ReturningVote)));
+            if may_be_promoted {
                 let larger = voters.new.with(replica);
                 let swapped =
                     (0..REPLICAS).filter(|voter| voters.has(*voter)).map(|voter| larger.without(voter));
@@ -176,9 +209,7 @@ impl Rules {
     /// The others with which a replica gets a connection.
     fn reachable(self, state: &State, id: u8) -> impl Iterator<Item = (u8, &Replica)> {
         let is_refused = move |id: u8, by: &Replica| {
-            state.replica(id).folder.is_earlier
-                && state.knows_folder(by, id)
-                && !self.has(Bug::EarlierFolderVotes)
+            state.replica(id).folder.is_earlier && by.knows_folder(id) && !self.has(Bug::EarlierFolderVotes)
         };
         let others = (0..).zip(&state.replicas).filter(move |(other, _)| *other != id);
         others.filter(move |(other, replica)| {
@@ -242,25 +273,13 @@ impl Rules {
             }
             Step::Crash(id) => {
                 state.left.crashes -= 1;
-                let replica = state.replica(id);
-                // The marker in a folder says only that its replica has yet to enter the cell.
-                let part =
-                    if replica.part == Part::Full { Part::Full } else { Part::None(Entrance::Replacing) };
-                let folder = replica.folder.clone();
-                restart(state, id, folder, part);
+                restart(state, id, state.replica(id).folder.clone());
             }
             Step::Write(leader) => {
                 state.left.writes -= 1;
                 append(state, leader, Content::Write);
             }
-            Step::Replicate { leader, follower } => {
-                let ballot = state.replica(leader).votes.given;
-                let log = state.replica(leader).log().to_vec();
-                lead_of(state, leader).matched[usize::from(follower)] = log.len() as u8;
-                self.give(state.replica_mut(follower), ballot);
-                state.replica_mut(follower).folder.log = log;
-                commit(state, leader);
-            }
+            Step::Replicate { leader, follower, length } => self.replicate(state, leader, follower, length),
             Step::Confirm { leader, follower } => {
                 let lead = lead_of(state, leader);
                 lead.confirmed = lead.confirmed.with(follower);
@@ -269,22 +288,79 @@ impl Rules {
                 state.left.changes -= 1;
                 change(state, leader, to);
             }
-            Step::Proceed(leader) => proceed(state, leader),
-            Step::LoseFolder(id) => {
-                state.left.lost_folders -= 1;
+            Step::Demote { leader, voter } => {
+                state.left.demotions -= 1;
+                change(state, leader, state.replica(leader).voters().new.without(voter));
+            }
+            Step::RecordFolder { leader, replica } => append(state, leader, Content::Folder(replica)),
+            Step::Proceed(leader) => self.proceed(state, leader),
+            Step::LoseFolder(id, entrance) => {
+                match entrance {
+                    Entrance::Joining => state.left.rejoins -= 1,
+                    _ => state.left.replacements -= 1,
+                }
                 state.lost = Some((id, Folder { is_earlier: true, ..state.replica(id).folder.clone() }));
-                restart(state, id, Folder::default(), Part::None(Entrance::Replacing));
+                restart(state, id, Folder { marker: Some(entrance), ..Folder::default() });
             }
             Step::Ask { leader, replica, stage } => {
                 lead_of(state, leader).request = Some((replica, stage));
                 let voters = state.replica(leader).voters().new;
-                let to =
-                    if stage == Stage::TakingVote { voters.without(replica) } else { voters.with(replica) };
-                change(state, leader, to);
+                match stage {
+                    Stage::TakingVote => change(state, leader, voters.without(replica)),
+                    Stage::Admitting => admit(state, leader, replica),
+                    Stage::ReturningVote => change(state, leader, voters.with(replica)),
+                }
             }
             Step::MountEarlierFolder => {
                 let (id, folder) = state.lost.take().expect("there is one");
-                restart(state, id, folder, Part::Full);
+                restart(state, id, folder);
+            }
+        }
+    }
+
+    fn replicate(self, state: &mut State, leader: u8, follower: u8, length: u8) {
+        let ballot = state.replica(leader).votes.given;
+        let whole = state.replica(leader).log();
+        let log = whole[..usize::from(length)].to_vec();
+        state.left.partial_logs -= u8::from(log.len() < whole.len());
+        // This falls if the follower has lost entries, which openraft's `allow_log_reversion` permits.
+        lead_of(state, leader).matched[usize::from(follower)] = length;
+        let replica = state.replica_mut(follower);
+        self.give(replica, ballot);
+        replica.folder.log = log;
+        // It enters as early as it may, which is the worst case.
+        let has_admission = length >= replica.folder.id || self.has(Bug::PartialLogVotes);
+        if replica.folder.marker == Some(Entrance::Joining) && has_admission {
+            replica.enter();
+        }
+        commit(state, leader);
+    }
+
+    fn proceed(self, state: &mut State, leader: u8) {
+        let own = state.replica(leader);
+        let voters = own.voters();
+        if voters.is_joint() {
+            return change(state, leader, voters.new);
+        }
+        let ballot = own.votes.given;
+        let last_change = own.until_last_change().len() as u8;
+        let (id, stage) = lead_of(state, leader).request.take().expect("there is a request");
+        match stage {
+            Stage::TakingVote => admit(state, leader, id),
+            Stage::Admitting => {
+                let replica = state.replica_mut(id);
+                // It waits for one leader's answer at a time.
+                if matches!(replica.part, Part::None(_)) {
+                    replica.folder.id = last_change;
+                    replica.part =
+                        Part::Following { term: ballot.term.into(), leader: ballot.replica.into() };
+                }
+            }
+            Stage::ReturningVote => {
+                state.replica_mut(id).enter();
+                if self.has(Bug::FolderRecordedLate) {
+                    append(state, leader, Content::Folder(id));
+                }
             }
         }
     }
@@ -313,8 +389,8 @@ fn lead_of(state: &mut State, leader: u8) -> &mut Lead {
 }
 
 /// The answer to a request of the earlier process is lost.
-fn restart(state: &mut State, id: u8, folder: Folder, part: Part) {
-    *state.replica_mut(id) = Replica::on(folder, part);
+fn restart(state: &mut State, id: u8, folder: Folder) {
+    *state.replica_mut(id) = Replica::on(folder);
     for replica in &mut state.replicas {
         if let Role::Leader(lead) = &mut replica.role {
             lead.request.take_if(|(asking, _)| *asking == id);
@@ -352,30 +428,10 @@ fn change(state: &mut State, leader: u8, new: Set) {
     append(state, leader, Content::Voters(Voters { old: state.replica(leader).voters().new, new }));
 }
 
-fn proceed(state: &mut State, leader: u8) {
-    let voters = state.replica(leader).voters();
-    if voters.is_joint() {
-        return change(state, leader, voters.new);
-    }
-    let ballot = state.replica(leader).votes.given;
+/// Removes a learner and adds it again, so that the leader forgets how much of the log it had.
+fn admit(state: &mut State, leader: u8, id: u8) {
     let lead = lead_of(state, leader);
-    let (id, stage) = lead.request.take().expect("there is a request");
-    match stage {
-        Stage::TakingVote => {
-            lead.request = Some((id, Stage::Admitting));
-            lead.matched[usize::from(id)] = 0;
-            append(state, leader, Content::Admission(id));
-        }
-        Stage::Admitting => {
-            let replica = state.replica_mut(id);
-            // It waits for one leader's answer at a time.
-            if matches!(replica.part, Part::None(_)) {
-                replica.part = Part::Following { term: ballot.term.into(), leader: ballot.replica.into() };
-            }
-        }
-        Stage::ReturningVote => {
-            state.replica_mut(id).part = Part::Full;
-            append(state, leader, Content::Folder(id));
-        }
-    }
+    lead.request = Some((id, Stage::Admitting));
+    lead.matched[usize::from(id)] = 0;
+    append(state, leader, Content::Admission(id));
 }
