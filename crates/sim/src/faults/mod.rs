@@ -30,6 +30,7 @@ mod failing_disk;
 mod flapping;
 mod flipped_bit;
 mod full_disk;
+mod grown_cell;
 mod interrupted_invalidation;
 mod largest_answers;
 mod lasting;
@@ -192,5 +193,6 @@ fn of_cell() -> Vec<Box<dyn Fault>> {
         Box::new(ended_session::EndedSession),
         Box::new(moving_traffic::MovingTraffic),
         Box::new(earlier_folder::EarlierFolder),
+        Box::new(grown_cell::GrownCell),
     ]
 }

@@ -10,7 +10,7 @@ use super::{
     Fault, all, brief, disasters, lasting, of_caches, of_cell, of_consul, of_move, of_several_cells, regions,
 };
 use crate::storm::{
-    CONSUL_CLIENTS, DEAD_CELL, LIVE_MOVE, Plan, RANDOM_PRIORITIES, Report, Storm, UnknownFault,
+    CONSUL_CLIENTS, DEAD_CELL, GROWN_CELL, LIVE_MOVE, Plan, RANDOM_PRIORITIES, Report, Storm, UnknownFault,
 };
 
 impl Plan {
@@ -61,6 +61,7 @@ impl Plan {
             }
             Bug::RevocationEndsAtOnce | Bug::LossUnconfirmed => &["ended session"],
             Bug::EarlierFolderVotes => &["earlier folder"],
+            Bug::PartialLogVotes => &[GROWN_CELL],
             Bug::RepairCutsLog => &["damage everywhere"],
             Bug::RestoredLocksFree => &["restored cell"],
             Bug::CellNameIgnored => &["foreign cell"],
@@ -120,6 +121,7 @@ impl Plan {
         let mut random = StdRng::seed_from_u64(seed ^ 0x706c_616e);
         let mut names = names_of(&of_cell());
         // They are not drawn at random, so that the seeds which once failed keep their faults.
+        let grown_cell = names.pop();
         let earlier_folder = names.pop();
         let moving_traffic = names.pop();
         let ended_session = names.pop();
@@ -155,6 +157,7 @@ impl Plan {
             13 | 19 => chosen = of_regions(),
             41 => chosen = names_of(&of_move()),
             45 => chosen.push("preferred leader".to_owned()),
+            7 | 16 => chosen.extend(grown_cell),
             1 => chosen.extend(earlier_folder),
             6 | 18 => chosen.extend(moving_traffic.into_iter().chain(earlier_folder)),
             _ => {}

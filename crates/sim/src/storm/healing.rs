@@ -11,7 +11,7 @@ use bramah_machine::internal::roster;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
-use super::{Replica, Storm, make};
+use super::{Replica, StartMode, Storm, make};
 
 /// How long a replica may take to give up, to finish a scrub, or to be replaced. Its patience does not include the time that it
 /// spends on copying.
@@ -150,7 +150,7 @@ impl Storm {
         self.kill(victim);
         let volume = self.replicas[victim].disk.copy();
         volume.note_exchange();
-        self.replace_data(victim);
+        self.lose_data(victim, StartMode::Replace);
         self.expect("the new folder was not recorded", |storm| known(storm) > applied);
         self.wait_for_recovery("after a replica has booted without its volume");
         // A replica stores how far its log is committed only with later entries, or when it is idle.

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::application::Application;
 use super::keyspace::{ALL_KEYS, Connection, Watches};
-use super::{Replica, Storm};
+use super::{Replica, StartMode, Storm};
 
 /// How long a client may take in a healthy cell.
 const CLIENT_LIMIT_MS: u64 = 60_000;
@@ -49,7 +49,7 @@ impl Storm {
         }
         let Some((_, follower)) = self.have_snapshot_needed() else { return };
         self.kill(follower);
-        self.replace_data(follower);
+        self.lose_data(follower, StartMode::Replace);
         self.wait_for_recovery("after a compaction at a deletion");
         self.run_keyspace_client("a read after a compaction", Some(follower), |application| async move {
             Connection::new(&application, 0).call(read_all()).await.map(drop)

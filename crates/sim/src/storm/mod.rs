@@ -34,6 +34,7 @@ mod overtaken;
 mod slow_syncs;
 mod snapshots;
 mod healing;
+mod growth;
 mod keyspace_trials;
 mod http;
 mod consul;
@@ -73,6 +74,7 @@ pub(crate) use cells::{DEAD_CELL, Incident, LIVE_MOVE};
 pub(crate) use consul::CONSUL_CLIENTS;
 pub(crate) use disasters::Loss;
 pub use fault::Fault;
+pub(crate) use growth::GROWN_CELL;
 use journal::Journal;
 use key::Key;
 use observations::Observations;
@@ -260,6 +262,7 @@ impl Storm {
             storm.replicas.push(replica);
         }
         storm.begin_with_old_programs();
+        storm.begin_with_one_founder();
         for replica in 0..storm.replicas.len() {
             storm.start(replica, StartMode::Again);
         }
@@ -303,6 +306,7 @@ impl Storm {
     /// Starts faults until the time is over.
     fn run_faults(&mut self, faults: &[Box<dyn Fault>], cache_faults: &[Box<dyn Fault>]) {
         self.run_for(START_UP_MS);
+        self.grow();
         if !faults.is_empty() && self.plan.faults.iter().any(|name| name == RANDOM_PRIORITIES) {
             self.draw_priorities();
         }
@@ -592,21 +596,21 @@ impl Storm {
         let status = self.replicas[replica].cell().map(|cell| cell.status());
         let Some(status) = status.filter(|status| status.trouble.is_empty()) else { return };
         self.replicas[replica].lost_at = None;
-        if status.applied_index < lost_at {
-            let applied = status.applied_index;
+        let stored = status.last_log_index.max(status.applied_index);
+        if stored < lost_at {
             self.watch.report(format!(
-                "replica {number} lost its folder after entry {lost_at}, but takes full part at entry {applied}"
+                "replica {number} lost its folder after entry {lost_at}, but takes full part at entry {stored}"
             ));
         }
     }
 
     /// Starts a replica with an empty folder, so that the others repair it.
-    fn replace_data(&mut self, replica: usize) {
+    fn lose_data(&mut self, replica: usize, mode: StartMode) {
         self.replicas[replica].disk.wipe();
         let of_cell = self.replicas.iter().filter(|it| it.cell_name == self.replicas[replica].cell_name);
         let applied = of_cell.filter_map(Replica::cell).map(|cell| cell.status().applied_index);
         self.replicas[replica].lost_at = applied.max();
-        self.start(replica, StartMode::Replace);
+        self.start(replica, mode);
     }
 
     /// Does what an operator would do when a replica ended with an error.

@@ -50,6 +50,8 @@ pub enum StartMode {
     Again,
     /// With an empty folder, so that the others repair it (`--replace`).
     Replace,
+    /// With an empty folder, as a learner (`--join`).
+    Join,
 }
 
 /// The settings that the operator of a replica provides.
@@ -159,8 +161,9 @@ impl Replica {
         watch: Watch,
     ) -> impl Future<Output = ()> + Send + 'static {
         self.starts += 1;
-        if mode == StartMode::Replace {
-            (self.replaced, self.joins) = (true, true);
+        if mode != StartMode::Again {
+            self.replaced = mode == StartMode::Replace;
+            self.joins = true;
         }
         // The operator sets the option at each start until the new folder is in use, with the present
         // addresses.

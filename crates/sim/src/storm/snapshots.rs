@@ -1,7 +1,7 @@
 //! Snapshots that are damaged, or arrive at a failing disk. These are trials in a healthy cell: during a
 //! storm, the next snapshot follows soon, and hides what happened to this one.
 
-use super::Storm;
+use super::{StartMode, Storm};
 
 /// How long the leader may take to replace its log by a snapshot.
 const PURGED_LIMIT_MS: u64 = 10_000;
@@ -15,7 +15,7 @@ impl Storm {
             return;
         }
         self.kill(follower);
-        self.replace_data(follower);
+        self.lose_data(follower, StartMode::Replace);
         self.wait_for_recovery("after the leader's snapshot was damaged");
         self.fired(fault);
     }
@@ -24,7 +24,7 @@ impl Storm {
     pub fn fail_arriving_snapshot(&mut self, fault: &'static str) {
         let Some((_, follower)) = self.have_snapshot_needed() else { return };
         self.kill(follower);
-        self.replace_data(follower);
+        self.lose_data(follower, StartMode::Replace);
         self.replicas[follower].disk.fail_next("sync arriving snapshot");
         self.wait_for_recovery("after a snapshot's sync had failed");
         let failed = !self.replicas[follower].disk.is_to_fail();

@@ -182,6 +182,20 @@ fn a_read_that_a_minority_confirms_is_found() {
     assert!(anomalies(&report).iter().any(|anomaly| anomaly.contains("read at index")), "{report}");
 }
 
+/// Guarantee G-4.
+#[test]
+fn an_emptied_founder_splits_no_cell_unless_it_votes_with_a_part_of_the_log() {
+    let run = |seed, option, value| storm(seed, &[&SHORT_AND_NEAR[..], &[option, value]].concat());
+    let is_split = |seed: &u64| {
+        let report = run(*seed, "--bug", "partial-log-votes");
+        anomalies(&report).iter().any(|anomaly| anomaly.contains("increments of"))
+    };
+    let seed = (6..26).find(is_split).expect("twenty seeds did not find a lost increment");
+    let report = run(seed, "--faults", "grown cell");
+    assert!(anomalies(&report).is_empty(), "seed {seed}: {:?}", anomalies(&report));
+    assert!(report["faults"]["grown cell"].as_u64() > Some(0), "{report}");
+}
+
 /// Guarantee G-18. With these seeds the leader dies when the vote has moved, and the dead member is still there.
 #[test]
 fn the_next_leader_removes_the_member_that_a_spare_has_replaced() {
