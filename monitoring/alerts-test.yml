@@ -86,6 +86,10 @@ tests:
         values: '7200+60x60'
       - series: 'bramah_archive_lag_seconds{job="bramah", instance="a"}'
         values: '0+60x60'
+      - series: 'bramah_restore_reach_seconds{job="bramah", instance="a"}'
+        values: '7200+60x60'
+      - series: 'bramah_warnings{job="bramah", instance="a", about="retention"}'
+        values: '1+0x60'
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 50m
@@ -121,6 +125,8 @@ tests:
           - labels: '{alertname="BramahBackupTooOld"}'
             value: 1
           - labels: '{alertname="BramahArchiveBehind"}'
+            value: 1
+          - labels: '{alertname="BramahRestoreReachShort"}'
             value: 1
           - labels: '{alertname="BramahMountUnfinished"}'
             value: 1

@@ -179,6 +179,15 @@ groups:
           summary: "The log archive is {{ $value | humanizeDuration }} behind, as {{ $labels.instance }} sees it"
           runbook: docs/monitoring.md#bramaharchivebehind
 
+      - alert: BramahRestoreReachShort
+        expr: bramah_restore_reach_seconds and on (instance) bramah_warnings{about="retention"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A restore reaches back only {{ $value | humanizeDuration }}: enlarge the disk of {{ $labels.instance }}, or move the backups"
+          runbook: docs/monitoring.md#bramahrestorereachshort
+
       - alert: BramahMirrorBehind
         expr: bramah_mirror_age_seconds > 60
         for: 5m

@@ -5,7 +5,7 @@ mod start;
 mod stop;
 mod counts;
 mod health;
-mod backups;
+pub(crate) mod backups;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

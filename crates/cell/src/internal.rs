@@ -8,7 +8,9 @@ use bramah_machine::{BatchError, Outcome, SessionId, State};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+pub use crate::backup::file::waive_reserve;
 use crate::cell::Cell;
+pub use crate::cell::backups::{DataNeeds, data_needs};
 pub use crate::clock::retries::{Backoff, Reminder};
 use crate::config::{CellConfig, World};
 use crate::consensus::ReplicaId;

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use bramah_cell::internal::Backoff;
 use bramah_cell::{Cell, WallClock};
-use bramah_machine::State;
 use bramah_server_front::backups::BackupReports;
 use bytes::Bytes;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::name::{IdleMark, StoredBackup, StoredSegment};
+use crate::room::Room;
 use crate::target::BackupTarget;
 
 /// The time from one segment to the next. It leaves as much for an upload and an election (guarantee B-8).
@@ -24,12 +24,10 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// How often the archive of an idle cell records that nothing has happened.
 const MARK_EVERY: Duration = Duration::from_secs(60);
 
-/// Room for the parts of a backup that the size of the state does not count.
-const BACKUP_MARGIN_BYTES: u64 = 1 << 20;
-
 pub(crate) struct Archiver<'a> {
     pub(crate) cell: &'a Cell,
     pub(crate) target: &'a BackupTarget,
+    pub(crate) room: &'a Room<'a>,
     pub(crate) reports: &'a BackupReports,
     pub(crate) clock: &'a WallClock,
     /// Describes the state when this replica began to lead. Its first backup is no older.
@@ -168,13 +166,7 @@ impl Archiver<'_> {
         };
         let stored = StoredSegment::of(&segment, now_ms);
         let bytes = segment.encode()?;
-        // Only a new backup lets old files be removed. The state may grow until then.
-        let reserve = self.cell.read(State::memory_bytes) / 2 * 3 + BACKUP_MARGIN_BYTES;
-        if !self.target.has_room(bytes.len() as u64 + reserve).await {
-            let why = "the rest of the backup folder is reserved for the next backup: enlarge the folder, or lower \
-                       `backup.keep` or `backup.every`";
-            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
-        }
+        self.room.claim(bytes.len() as u64).await?;
         self.target.put(&self.start.archive(), &stored.name(), bytes).await?;
         *archived = Some(Position { index: segment.last(), follows_gap: false });
         self.report(segment.last(), if segment.is_up_to_date() { now_ms } else { stored.time_ms });
@@ -196,7 +188,8 @@ impl Archiver<'_> {
         self.cell.has_log_after(index) || self.cell.segment_after(index).await.is_ok()
     }
 
-    /// Finds the earliest entry that the log still has, and that continues something in the target.
+    /// Finds the earliest entry that the log still has, and that continues something in the target, or in the folder
+    /// of an earlier leader.
     async fn locate(&self) -> io::Result<Position> {
         let end =
             newest_segment(self.cell, self.target, &self.start.archive()).await?.map(|segment| segment.last);
@@ -208,13 +201,17 @@ impl Archiver<'_> {
         let backups = self.target.backups().await?;
         let own = backups.iter().filter(|backup| backup.shares_history_with(&self.start));
         let mut index = self.cell.backup().header().index;
-        for base in own.filter_map(|backup| backup.index).chain(self.start.index).collect::<Vec<_>>() {
+        // If each host has its own folder, only the reports say where the last leader has stopped.
+        let reported = self.cell.backup_progress().archived_index;
+        let elsewhere = self.start.index.map(|start| if reported > 0 { reported.min(start) } else { start });
+        let bases = own.filter_map(|backup| backup.index).chain(elsewhere).chain(self.start.index);
+        for base in bases.collect::<Vec<_>>() {
             if self.can_continue(base).await {
                 index = base;
                 break;
             }
         }
-        if let Some(end) = end {
+        if let Some(end) = end.map(|end| end.max(reported)).filter(|end| *end < index) {
             tracing::error!(
                 first = end + 1,
                 last = index,

@@ -1,14 +1,15 @@
 //! Backups in a folder.
 
-use std::fs::{DirBuilder, File};
+use std::fs::{DirBuilder, DirEntry, File};
 use std::io::{self, BufReader, Read, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bramah_cell::backup::{Backup, BackupFile};
 use bramah_cell::disk::{Disk, RealDisk};
+use bramah_cell::internal::waive_reserve;
 use bramah_server_front::backups::Pieces;
 use bytes::Bytes;
 use rustix::fs::{Access, access};
@@ -20,6 +21,15 @@ const STEP_LIMIT: Duration = Duration::from_secs(120);
 
 /// How many threads may work on one folder, or hang in it.
 const MAX_THREADS: usize = 32;
+
+/// Who sees to it that a backup leaves room on its disk.
+#[derive(Clone, Copy)]
+pub(crate) enum Reserve {
+    /// The backup fails if the disk is nearly full.
+    Checked,
+    /// The backup may take all free space, because the caller frees more afterwards.
+    KeptByCaller,
+}
 
 /// A folder that exists. It is not created, because a disk that is not mounted would go unnoticed.
 #[derive(Clone, Debug)]
@@ -59,6 +69,20 @@ impl Folder {
 
     /// The names in the folder, or in a folder within it, which need not exist.
     pub(crate) async fn names(&self, within: &str) -> io::Result<Vec<String>> {
+        self.list(within, |entry| entry.file_name().into_string().ok()).await
+    }
+
+    /// The same names, each with the size of its file.
+    pub(crate) async fn sizes(&self, within: &str) -> io::Result<Vec<(String, u64)>> {
+        self.list(within, |entry| Some((entry.file_name().into_string().ok()?, entry.metadata().ok()?.len())))
+            .await
+    }
+
+    async fn list<T: Send + 'static>(
+        &self,
+        within: &str,
+        describe: fn(DirEntry) -> Option<T>,
+    ) -> io::Result<Vec<T>> {
         let within = within.to_owned();
         let list = move |path: &Path| {
             let folder = if within.is_empty() { path.to_owned() } else { path.join(&within) };
@@ -68,9 +92,8 @@ impl Folder {
                 }
                 entries => entries.map_err(|error| explain("read", path, &error))?,
             };
-            let names =
-                entries.filter_map(|entry| entry.map(|it| it.file_name().into_string().ok()).transpose());
-            names.collect::<io::Result<_>>().map_err(|error| explain("read", &folder, &error))
+            let described = entries.filter_map(|entry| entry.map(describe).transpose());
+            described.collect::<io::Result<_>>().map_err(|error| explain("read", &folder, &error))
         };
         self.aside(list).await
     }
@@ -86,9 +109,13 @@ impl Folder {
         self.aside(tidy).await
     }
 
-    pub(crate) async fn store(&self, name: &str, mut pieces: Pieces) -> io::Result<()> {
+    pub(crate) async fn store(&self, name: &str, backup: Backup, reserve: Reserve) -> io::Result<()> {
         let name = name.to_owned();
+        let mut pieces = Pieces::of(backup, ());
         let mut file = self.aside(move |path| BackupFile::create(&path.join(name))).await?;
+        if let Reserve::KeptByCaller = reserve {
+            waive_reserve(&mut file);
+        }
         while let Some(piece) = pieces.next().await {
             file = self.aside(move |_| file.write_all(&piece?).map(|()| file)).await?;
         }
@@ -96,22 +123,20 @@ impl Folder {
         tokio::task::spawn_blocking(move || file.finish().map(drop)).await.map_err(io::Error::other)?
     }
 
-    pub(crate) async fn free_bytes(&self) -> io::Result<u64> {
-        self.aside(|path| RealDisk.free_bytes(path)).await
+    /// The device of the folder's file system, and its free bytes.
+    pub(crate) async fn file_system(&self) -> io::Result<(u64, u64)> {
+        self.aside(|path| Ok((std::fs::metadata(path)?.dev(), RealDisk.free_bytes(path)?))).await
     }
 
     pub(crate) async fn put(&self, within: &str, name: &str, bytes: Bytes) -> io::Result<()> {
         let (within, name) = (within.to_owned(), name.to_owned());
-        let write = move |path: &Path| {
-            let folder = path.join(within);
-            match DirBuilder::new().mode(0o700).create(&folder) {
-                Ok(()) => File::open(path)?.sync_all()?,
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) => return Err(explain("write to", path, &error)),
-            }
-            BackupFile::write_whole(&folder.join(name), &bytes)
-        };
-        self.aside(write).await
+        self.aside(move |path| BackupFile::write_whole(&subfolder(path, &within)?.join(name), &bytes)).await
+    }
+
+    /// Creates an empty file. Unlike [`Folder::put`], this works on a nearly full disk.
+    pub(crate) async fn mark(&self, within: &str, name: &str) -> io::Result<()> {
+        let (within, name) = (within.to_owned(), name.to_owned());
+        self.aside(move |path| File::create(subfolder(path, &within)?.join(name)).map(drop)).await
     }
 
     /// The first bytes of a file.
@@ -135,6 +160,17 @@ impl Folder {
         let name = name.to_owned();
         self.aside(move |path| std::fs::remove_file(path.join(name))).await
     }
+}
+
+/// Creates a folder within `path`, unless it exists.
+fn subfolder(path: &Path, name: &str) -> io::Result<PathBuf> {
+    let folder = path.join(name);
+    match DirBuilder::new().mode(0o700).create(&folder) {
+        Ok(()) => File::open(path)?.sync_all()?,
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+        Err(error) => return Err(explain("write to", path, &error)),
+    }
+    Ok(folder)
 }
 
 fn explain(verb: &str, folder: &Path, error: &io::Error) -> io::Error {

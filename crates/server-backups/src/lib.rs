@@ -17,6 +17,8 @@ mod folder;
 #[cfg(feature = "s3")]
 mod s3;
 mod target;
+mod stock;
+mod room;
 mod archive;
 mod merge;
 mod schedule;

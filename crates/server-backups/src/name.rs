@@ -47,7 +47,7 @@ impl StoredBackup {
         Self { name: format!("{cell}-{history:016x}-{}-{revision}{more}.backup", stamp(*time_ms)), ..self }
     }
 
-    fn parse(name: &str) -> Option<Self> {
+    pub(crate) fn parse(name: &str) -> Option<Self> {
         let mut parts: Vec<&str> = name.strip_suffix(".backup")?.split('-').collect();
         let (index, keys) = match parts.pop_if(|last| last.starts_with("entry")) {
             Some(entry) => {
@@ -111,7 +111,7 @@ impl StoredSegment {
         format!("{last:020}")
     }
 
-    fn parse(name: &str) -> Option<Self> {
+    pub(crate) fn parse(name: &str) -> Option<Self> {
         let [last, first, time] = name.strip_suffix(".log")?.split('-').collect::<Vec<_>>()[..] else {
             return None;
         };
@@ -156,6 +156,23 @@ impl IdleMark {
             let (index, time) = name.strip_prefix("idle-")?.split_once('-')?;
             Some(Self { index: index.parse().ok()?, time_ms: time_of(time)? })
         };
+        names.iter().filter_map(parse).collect()
+    }
+}
+
+/// An empty file in the archive, which says that files up to this time were removed to make room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CutMark {
+    pub(crate) time_ms: u64,
+}
+
+impl CutMark {
+    pub(crate) fn name(&self) -> String {
+        format!("dropped-{}", stamp(self.time_ms))
+    }
+
+    pub(crate) fn among(names: &[String]) -> Vec<Self> {
+        let parse = |name: &String| Some(Self { time_ms: time_of(name.strip_prefix("dropped-")?)? });
         names.iter().filter_map(parse).collect()
     }
 }

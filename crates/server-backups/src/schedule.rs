@@ -11,14 +11,15 @@ use bramah_cell::internal::{Backoff, DUTY_LIMIT, VERSION_LIMIT, until_state, whi
 use bramah_cell::{Cell, WallClock};
 use bramah_machine::{HISTORY_VERSION, State};
 use bramah_server_front::backups::{BackupReports, LeaderPart};
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, TryStreamExt, stream};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::archive::{Archiver, check_continued, until_continued};
 use crate::merge::HOUR_MS;
 use crate::name::{RESTORED_REVISION, StoredBackup, StoredSegment};
+use crate::room::Room;
 use crate::target::BackupTarget;
 
 /// How long to wait after a failure. The pause doubles with each further one, up to [`LONGEST_PAUSE`].
@@ -29,9 +30,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(300);
 /// How far the clocks of replicas may differ. A backup from further in the future comes from a wrong clock, and
 /// does not delay the next one.
 const CLOCK_DIFFERENCE_MS: u64 = 3_600_000;
-
-/// How many segments are removed at the same time.
-const REMOVALS_AT_ONCE: usize = 8;
 
 /// When to make backups, where to put them, and how many to keep.
 #[derive(Clone, Debug)]
@@ -50,9 +48,14 @@ impl BackupSchedule {
     pub fn new(target: BackupTarget, every: Duration, keep: usize) -> Self {
         Self { target, every, keep }
     }
+
+    /// How far back a restore should always reach.
+    fn window(&self) -> Duration {
+        self.every.saturating_mul(u32::try_from(self.keep.saturating_sub(1)).unwrap_or(u32::MAX))
+    }
 }
 
-/// Makes backups and archives the log while this replica leads, until it stops.
+/// Makes backups and archives the log while this replica leads, and keeps them from filling its disk, until it stops.
 pub fn follow(
     cell: Cell,
     schedule: BackupSchedule,
@@ -61,20 +64,27 @@ pub fn follow(
 ) -> BoxFuture<'static, ()> {
     // At once, so that the replica keeps its log, and tells the others that it makes backups.
     cell.report_backups(|_| {});
-    reports.begin(schedule.every, clock.clone());
+    reports.begin(schedule.every, schedule.window(), clock.clone());
     Box::pin(async move {
         let (cell, schedule, reports) = (&cell, &schedule, &reports);
+        let room = &Room::new(cell, &schedule.target);
         // What this process has made stays known from one term to the next.
         let backups = Mutex::new(Backups {
             cell,
             schedule,
+            room,
             reports,
             made: Vec::new(),
             extra_at: None,
             pruned_for: String::new(),
         });
-        while_leading(cell.leadership(), |_| async { backups.lock().await.survive_panics(&clock).await })
-            .await;
+        let leading =
+            while_leading(cell.leadership(), |_| async { backups.lock().await.survive_panics(&clock).await });
+        tokio::select! {
+            biased;
+            () = leading => {}
+            never = room.give_way() => match never {},
+        }
     })
 }
 
@@ -95,7 +105,8 @@ async fn archive_rest(cell: Cell, schedule: BackupSchedule, clock: WallClock) {
         if progress.archived_ms == 0 {
             check_continued(&cell, &schedule.target).await?;
         }
-        Archiver { cell: &cell, target: &schedule.target, reports, clock: &clock, start, resumed }
+        let room = &Room::new(&cell, &schedule.target);
+        Archiver { cell: &cell, target: &schedule.target, room, reports, clock: &clock, start, resumed }
             .flush()
             .await
     };
@@ -124,6 +135,7 @@ async fn merge_old_segments(cell: &Cell, target: &BackupTarget, clock: &WallCloc
 struct Backups<'a> {
     cell: &'a Cell,
     schedule: &'a BackupSchedule,
+    room: &'a Room<'a>,
     reports: &'a BackupReports,
     /// The backups without a history that this process has made. Nothing else shows that they are this cell's.
     made: Vec<String>,
@@ -146,7 +158,7 @@ impl Backups<'_> {
     }
 
     async fn lead(&mut self, clock: &WallClock) -> Infallible {
-        let Self { cell, schedule, reports, .. } = *self;
+        let Self { cell, schedule, room, reports, .. } = *self;
         if cell.tuning().newest_version >= HISTORY_VERSION {
             let _ = timeout(VERSION_LIMIT, until_state(cell, has_history)).await;
         }
@@ -157,7 +169,9 @@ impl Backups<'_> {
         let archive = async {
             until_state(cell, has_history).await;
             let start = StoredBackup::of(cell.backup().header());
-            Archiver { cell, target: &schedule.target, reports, clock, start, resumed: &resumed }.run().await
+            Archiver { cell, target: &schedule.target, room, reports, clock, start, resumed: &resumed }
+                .run()
+                .await
         };
         tokio::select! {
             biased;
@@ -184,17 +198,20 @@ impl Backups<'_> {
                     wait
                 }
             };
+            // An early backup that has just failed would be tried again each second.
+            let may_be_early = !backoff.is_failing() || !self.room.wants_backup().await;
             tokio::select! {
                 biased;
                 () = archive_resumed.notified() => {}
                 () = until_state(self.cell, has_history), if !had_history => {}
+                () = self.room.until_backup_wanted(), if may_be_early => {}
                 () = sleep(wait) => {}
             }
         }
     }
 
-    /// Makes a backup if the newest one is old enough, or if the archive does not continue it. Returns how long to wait
-    /// until the next look.
+    /// Makes a backup if the newest one is old enough, if older files need to go, or if the archive does not continue it.
+    /// Returns how long to wait until the next look.
     async fn make_if_due(&mut self) -> io::Result<Duration> {
         let BackupSchedule { target, every, .. } = self.schedule;
         let all = target.backups().await?;
@@ -212,12 +229,16 @@ impl Backups<'_> {
         let newest = own.iter().rfind(|made| made.time_ms <= header.time_ms + CLOCK_DIFFERENCE_MS);
         let (newest, wait) = match newest.filter(|made| age(made) < *every) {
             None => (self.make().await?, *every),
+            Some(_) if self.room.wants_backup().await => (self.make().await?, *every),
             Some(made) => match self.gap_after(made).await? {
                 Some(end) => (self.make_after_gap(end).await?, *every),
                 None => (made.clone(), *every - age(made)),
             },
         };
-        self.cell.report_backups(|progress| progress.newest_backup_ms = newest.time_ms);
+        self.cell.report_backups(|progress| {
+            progress.newest_backup_ms = newest.time_ms;
+            progress.newest_backup_index = progress.newest_backup_index.max(newest.index.unwrap_or(0));
+        });
         self.reports.change(|report| {
             report.newest.clone_from(&newest.name);
             report.newest_ms = newest.time_ms;
@@ -269,7 +290,7 @@ impl Backups<'_> {
     async fn make(&mut self) -> io::Result<StoredBackup> {
         let backup = self.cell.backup();
         let made = StoredBackup::of(backup.header());
-        self.schedule.target.write(&made.name, backup).await?;
+        self.room.store(&made.name, backup).await?;
         tracing::info!(name = %made.name, revision = made.revision, "made a scheduled backup");
         self.made.extend(made.index.is_none().then(|| made.name.clone()));
         Ok(made)
@@ -277,12 +298,11 @@ impl Backups<'_> {
 
     /// Removes the oldest of the `older` backups of this history, and the segments that no other backup needs.
     async fn prune(&mut self, mut older: Vec<StoredBackup>, newest: &StoredBackup) -> io::Result<()> {
-        let BackupSchedule { target, every, keep } = self.schedule;
+        let BackupSchedule { target, keep, .. } = self.schedule;
         older.retain(|backup| backup.index.is_some() || self.made.contains(&backup.name));
-        let others_kept = keep.saturating_sub(1);
-        // Backups after gaps must not shorten the time that can be restored.
-        let window_ms = (every.as_millis() as u64).saturating_mul(others_kept as u64);
-        let surplus = &older[..older.len().saturating_sub(others_kept)];
+        // Early backups and those after gaps must not shorten the time that can be restored.
+        let window_ms = u64::try_from(self.schedule.window().as_millis()).unwrap_or(u64::MAX);
+        let surplus = &older[..older.len().saturating_sub(keep.saturating_sub(1))];
         let too_old =
             surplus.iter().take_while(|backup| backup.time_ms.abs_diff(newest.time_ms) >= window_ms).count();
         for backup in older.drain(..too_old) {
@@ -293,10 +313,7 @@ impl Backups<'_> {
             let archive = &newest.archive();
             let unneeded =
                 target.segments(archive, 0).await?.into_iter().filter(|segment| segment.last < oldest);
-            let remove = |segment: StoredSegment| async move {
-                target.remove(&format!("{archive}/{}", segment.name())).await
-            };
-            stream::iter(unneeded.map(Ok)).try_for_each_concurrent(REMOVALS_AT_ONCE, remove).await?;
+            target.remove_segments(archive, unneeded).await?;
         }
         target.tidy(newest).await
     }

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bramah_cell::backup::{Backup, BackupHeader, Segment};
-use bramah_server_front::backups::Pieces;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::{TryStreamExt, stream};
 
-use crate::folder::Folder;
+use crate::folder::{Folder, Reserve};
 use crate::name::{StoredBackup, StoredSegment};
 #[cfg(feature = "s3")]
 use crate::s3::{Bucket, S3Bucket};
@@ -20,6 +20,9 @@ const MAX_HEAD_BYTES: u64 = 65 << 10;
 
 /// No segment is nearly as long.
 const MAX_SEGMENT_BYTES: u64 = 256 << 20;
+
+/// How many segments are removed at the same time.
+const REMOVALS_AT_ONCE: usize = 8;
 
 /// A custom backup store, such as an in-memory store for tests. Each object is held in memory as a whole, and is
 /// encoded on the caller's runtime. An object name contains at most one slash, which follows the folder name.
@@ -100,7 +103,7 @@ impl BackupTarget {
     /// If writing to the folder or the store fails.
     pub async fn write(&self, name: &str, backup: Backup) -> io::Result<()> {
         match &self.0 {
-            Place::Folder(folder) => folder.store(name, Pieces::of(backup, ())).await,
+            Place::Folder(folder) => folder.store(name, backup, Reserve::Checked).await,
             #[cfg(feature = "s3")]
             Place::Bucket(bucket) => bucket.store(name, backup).await,
             Place::Other(store) => {
@@ -143,10 +146,14 @@ impl BackupTarget {
         }
     }
 
+    pub(crate) fn as_folder(&self) -> Option<&Folder> {
+        if let Place::Folder(folder) = &self.0 { Some(folder) } else { None }
+    }
+
     /// Whether this many more bytes fit. Only a folder can tell that they do not.
     pub(crate) async fn has_room(&self, bytes: u64) -> bool {
-        let Place::Folder(folder) = &self.0 else { return true };
-        folder.free_bytes().await.ok().is_none_or(|free| free >= bytes)
+        let Some(folder) = self.as_folder() else { return true };
+        folder.file_system().await.ok().is_none_or(|(_, free)| free >= bytes)
     }
 
     pub(crate) async fn put(&self, archive: &str, name: &str, bytes: Bytes) -> io::Result<()> {
@@ -192,6 +199,16 @@ impl BackupTarget {
             }
             _ => Ok(()),
         }
+    }
+
+    pub(crate) async fn remove_segments(
+        &self,
+        archive: &str,
+        segments: impl Iterator<Item = StoredSegment>,
+    ) -> io::Result<()> {
+        let names = Vec::from_iter(segments.map(|segment| Ok(format!("{archive}/{}", segment.name()))));
+        let remove = |name: String| async move { self.remove(&name).await };
+        stream::iter(names).try_for_each_concurrent(REMOVALS_AT_ONCE, remove).await
     }
 
     /// Removes what replicas of the history of `like` left unfinished when they died.

@@ -49,6 +49,7 @@ impl Metrics {
         let sources = Sources {
             warnings: &warnings,
             backups: front.sources.backups.latest(&front.cell),
+            short_reach: front.sources.backups.short_reach(&front.cell),
             cell: &front.cell,
             requests: front.observer.requests(),
             traffic: &self.traffic,

@@ -463,7 +463,7 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Number,
         default: Default::Value("7"),
         agreement: Agreement::Value,
-        help: "How many backups of this cell to keep; older ones are deleted, along with the part of the archive that precedes the oldest remaining backup",
+        help: "How many backups of this cell to keep; older ones are deleted, along with the part of the archive that precedes the oldest remaining backup. Fewer stay if the data needs their disk",
     },
     Setting {
         key: "backup.endpoint",

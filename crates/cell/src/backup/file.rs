@@ -28,6 +28,7 @@ pub struct BackupFile {
     length: u64,
     synced: u64,
     placed: bool,
+    keeps_reserve: bool,
 }
 
 impl BackupFile {
@@ -67,7 +68,15 @@ impl BackupFile {
         let _ = std::fs::remove_file(&partial);
         let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&partial);
         let file = file.map_err(|error| named("create", &partial, error))?;
-        Ok(Self { path: path.to_owned(), partial, file, length: 0, synced: 0, placed: false })
+        Ok(Self {
+            path: path.to_owned(),
+            partial,
+            file,
+            length: 0,
+            synced: 0,
+            placed: false,
+            keeps_reserve: true,
+        })
     }
 
     /// Reads the file back to verify it, and renames it to its final name. The contents and the name survive
@@ -118,10 +127,18 @@ impl BackupFile {
     fn sync(&mut self) -> io::Result<()> {
         self.file.sync_data().map_err(|error| named("sync", &self.partial, error))?;
         self.synced = self.length;
+        if !self.keeps_reserve {
+            return Ok(());
+        }
         let statistics = rustix::fs::statvfs(folder_of(&self.path))?;
         let bytes = |blocks: u64| blocks.saturating_mul(statistics.f_frsize);
         check_space(bytes(statistics.f_bavail), bytes(statistics.f_blocks), folder_of(&self.path))
     }
+}
+
+/// Lets a backup take the last free space of its disk. The caller sees to it that a replica there keeps its room.
+pub fn waive_reserve(file: &mut BackupFile) {
+    file.keeps_reserve = false;
 }
 
 impl Write for BackupFile {

@@ -7,7 +7,7 @@ mod error;
 mod head;
 mod header;
 mod read;
-mod file;
+pub(crate) mod file;
 mod segment;
 mod replay;
 mod progress;

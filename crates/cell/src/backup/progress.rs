@@ -12,6 +12,10 @@ pub struct BackupProgress {
     pub archived_ms: u64,
     /// When the newest backup was made.
     pub newest_backup_ms: u64,
+    /// The last log entry that the newest backup contains.
+    pub newest_backup_index: u64,
+    /// Backups and parts of the archive up to this time were removed early, to make room for the data.
+    pub dropped_until_ms: u64,
 }
 
 impl BackupProgress {
@@ -23,12 +27,21 @@ impl BackupProgress {
         self.archived_index = self.archived_index.max(other.archived_index);
         self.archived_ms = later(self.archived_ms, other.archived_ms);
         self.newest_backup_ms = later(self.newest_backup_ms, other.newest_backup_ms);
+        self.newest_backup_index = self.newest_backup_index.max(other.newest_backup_index);
+        self.dropped_until_ms = later(self.dropped_until_ms, other.dropped_until_ms);
     }
 }
 
 impl From<BackupProgress> for PeerBackups {
-    fn from(BackupProgress { archived_index, archived_ms, newest_backup_ms }: BackupProgress) -> Self {
-        Self { archived_index, archived_ms, newest_backup_ms }
+    fn from(progress: BackupProgress) -> Self {
+        let BackupProgress {
+            archived_index,
+            archived_ms,
+            newest_backup_ms,
+            newest_backup_index,
+            dropped_until_ms,
+        } = progress;
+        Self { archived_index, archived_ms, newest_backup_ms, newest_backup_index, dropped_until_ms }
     }
 }
 
@@ -38,7 +51,13 @@ mod tests {
 
     #[test]
     fn times_from_a_clock_that_was_ahead_do_not_last() {
-        let at = |ms| PeerBackups { archived_index: 1, archived_ms: ms, newest_backup_ms: ms };
+        let at = |ms| PeerBackups {
+            archived_index: 1,
+            archived_ms: ms,
+            newest_backup_ms: ms,
+            newest_backup_index: 1,
+            dropped_until_ms: ms,
+        };
         let mut progress = BackupProgress::default();
         progress.merge(&at(9_000), 9_000);
         progress.merge(&at(100), 200);

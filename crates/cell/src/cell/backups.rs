@@ -1,14 +1,44 @@
 //! What a replica offers to whoever makes backups and archives the log.
 
 use std::io;
+use std::sync::Arc;
 
 use openraft::storage::RaftLogReader;
 
 use super::Cell;
 use crate::backup::{Backup, BackupHeader, BackupProgress, Segment};
 use crate::consensus::ReplicaId;
+use crate::policy::bytes_to_keep_free;
 use crate::raft::AppliedState;
 use crate::repair::find_applied;
+use crate::storage::disk;
+
+/// What a replica needs of the file system that holds its data.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct DataNeeds {
+    /// The device of that file system.
+    pub device: u64,
+    /// How much of it must stay free, so that the log and the snapshots can grow as far as the present state lets them.
+    pub free_bytes: u64,
+}
+
+/// `None` if the disk cannot tell its device or its size.
+pub async fn data_needs(cell: &Cell) -> Option<DataNeeds> {
+    let replica = Arc::clone(&cell.inner.replica);
+    let measure = move || {
+        let Some(place) = replica.world.disk.place(&replica.config.data) else { return Ok(None) };
+        let size = replica.world.disk.size_bytes(&replica.config.data);
+        Ok(Some((place.directory.0, size, replica.network.snapshots.bytes_on_disk()?)))
+    };
+    let replica = &cell.inner.replica;
+    let (device, size_bytes, snapshots_bytes) = disk::run(&replica.world.disk, measure).await.ok()??;
+    let mut view = replica.elections.vitals.view();
+    // Right after the start, the view lacks the size.
+    view.disk.size_bytes = size_bytes;
+    let free_bytes = bytes_to_keep_free(&view, replica.log.bytes_on_disk(), snapshots_bytes)?;
+    Some(DataNeeds { device, free_bytes })
+}
 
 impl Cell {
     /// Returns this replica's current state as a backup with this wall-clock timestamp. It costs a few

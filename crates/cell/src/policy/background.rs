@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use super::limits::{
-    ABSENCE, ARCHIVE_HOLD_BYTES, BEHIND_ENTRIES, CATCH_UP_BYTES, KEPT_LOG_SHARE, LARGE_BYTES, NEW_LOG_SHARE,
-    NOTICE_PROBES, REPORT_AGE, STATE_SHARE, TICK, UNUSED_SHARE,
+    ABSENCE, ARCHIVE_HOLD_BYTES, BEHIND_ENTRIES, CATCH_UP_BYTES, IDLE_SEGMENTS, KEPT_LOG_SHARE, LARGE_BYTES,
+    MOST_MARGIN_BYTES, NEW_LOG_SHARE, NOTICE_PROBES, REPORT_AGE, SEGMENT_SHARE, STATE_SHARE, TICK,
+    UNUSED_SHARE,
 };
 use super::verdict::Action;
 use super::view::{Peer, View};
@@ -130,6 +131,20 @@ pub(crate) fn most_log_bytes(disk_bytes: u64, snapshot_bytes: u64, state_bytes: 
     // A state beyond its share must not keep the log from taking the entries that delete it.
     let snapshots = (snapshot_bytes + state_bytes).min(disk_bytes / STATE_SHARE * 2);
     disk_bytes - disk_bytes / UNUSED_SHARE - snapshots
+}
+
+/// How much of the disk must stay free for the log and the snapshots, whose files take this much now. `None` until the size of
+/// the disk is known.
+pub(crate) fn bytes_to_keep_free(view: &View, log_bytes: u64, snapshots_bytes: u64) -> Option<u64> {
+    let size = view.disk.size_bytes?;
+    let budget = Budget::of(view);
+    let kept = budget.keep.max(view.tuning.log_keep_bytes).min(size / KEPT_LOG_SHARE);
+    let segment = view.tuning.log.segment_bytes.min(size / SEGMENT_SHARE);
+    let log = kept.max(budget.limit + budget.slack) + IDLE_SEGMENTS * segment;
+    // The last snapshot stays until the next one is complete.
+    let snapshots = view.state.snapshot_bytes.max(view.state.bytes) + view.state.bytes;
+    let margin = (size / UNUSED_SHARE).min(MOST_MARGIN_BYTES);
+    Some(log.saturating_sub(log_bytes) + snapshots.saturating_sub(snapshots_bytes) + margin)
 }
 
 fn share_of(view: &View, divisor: u64) -> u64 {

@@ -93,6 +93,13 @@ pub(super) const ARCHIVE_HOLD_BYTES: u64 = 1 << 30;
 /// state faster than a member can restart and load it.
 pub(super) const CATCH_UP_BYTES: u64 = 2 << 30;
 
+/// The files of the log take this many segments more than its entries: two spares, and a part of the first and of the last.
+pub(super) const IDLE_SEGMENTS: u64 = 4;
+
+/// Backups leave the [unused share](UNUSED_SHARE) of the disk free too, but no more than this. On a large disk that other
+/// programs fill, they would otherwise stop while there is ample room.
+pub(super) const MOST_MARGIN_BYTES: u64 = 1 << 30;
+
 // Shares of the whole disk, as divisors. Two snapshots take half of it at most.
 
 /// The state.

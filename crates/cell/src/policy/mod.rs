@@ -22,7 +22,7 @@ mod tests;
 use std::time::Duration;
 
 use self::background::Background;
-pub(crate) use self::background::{archive_hold_bytes, is_cell_busy, most_log_bytes};
+pub(crate) use self::background::{archive_hold_bytes, bytes_to_keep_free, is_cell_busy, most_log_bytes};
 use self::cause::Doubt;
 pub(crate) use self::cause::{Ailment, Loss, Motive, NoLeader};
 pub use self::cause::{Outage, OutageCause};

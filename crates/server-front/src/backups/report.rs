@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_cell::backup::utc_text;
 use bramah_cell::{Cell, WallClock};
 use bramah_wire::v1::ScheduledBackups;
 use parking_lot::Mutex;
@@ -25,6 +26,8 @@ struct Report {
     clock: WallClock,
     started_ms: u64,
     every: Duration,
+    /// How far back the settings ask a restore to reach.
+    window: Duration,
     of_leader: LeaderReport,
 }
 
@@ -50,9 +53,14 @@ impl Drop for LeaderPart<'_> {
 }
 
 impl BackupReports {
-    pub fn begin(&self, every: Duration, clock: WallClock) {
-        *self.0.lock() =
-            Some(Report { started_ms: clock.now_ms(), clock, every, of_leader: LeaderReport::default() });
+    pub fn begin(&self, every: Duration, window: Duration, clock: WallClock) {
+        *self.0.lock() = Some(Report {
+            started_ms: clock.now_ms(),
+            clock,
+            every,
+            window,
+            of_leader: LeaderReport::default(),
+        });
     }
 
     pub fn change(&self, change: impl FnOnce(&mut LeaderReport)) {
@@ -63,6 +71,23 @@ impl BackupReports {
 
     pub fn latest(&self, cell: &Cell) -> Option<ScheduledBackups> {
         self.0.lock().as_ref().map(|report| report.status(cell))
+    }
+
+    /// How far back a restore reaches, if backups have given way to the data and that is less than the settings ask for.
+    pub fn short_reach(&self, cell: &Cell) -> Option<Duration> {
+        self.0.lock().as_ref()?.short_reach(cell.backup_progress().dropped_until_ms)
+    }
+
+    pub fn retention_notice(&self, cell: &Cell) -> Option<String> {
+        let report = self.0.lock().clone()?;
+        let dropped_until_ms = cell.backup_progress().dropped_until_ms;
+        Some(format!(
+            "a restore reaches back only {}, to {}, but `backup.every` and `backup.keep` ask for {}. Older backups gave way \
+             to the data on their disk: enlarge it, set `backup.to` to a bucket or another disk, or lower `backup.keep`",
+            roughly(report.short_reach(dropped_until_ms)?),
+            utc_text(dropped_until_ms),
+            roughly(report.window)
+        ))
     }
 
     pub fn warnings(&self, cell: &Cell) -> Vec<String> {
@@ -94,9 +119,22 @@ impl BackupReports {
     }
 }
 
+/// A time in the largest unit of which it has at least two.
+fn roughly(time: Duration) -> String {
+    let seconds = time.as_secs();
+    let units = [(86_400, "days"), (3_600, "hours"), (60, "minutes")];
+    let (length, name) = units.into_iter().find(|(length, _)| seconds >= 2 * length).unwrap_or((1, "s"));
+    format!("{} {name}", seconds / length)
+}
+
 impl Report {
     fn since_ms(&self, time_ms: u64) -> u64 {
         self.clock.now_ms().saturating_sub(time_ms)
+    }
+
+    fn short_reach(&self, dropped_until_ms: u64) -> Option<Duration> {
+        let reach = Duration::from_millis(self.since_ms(dropped_until_ms));
+        (dropped_until_ms > 0 && reach < self.window).then_some(reach)
     }
 
     fn status(&self, cell: &Cell) -> ScheduledBackups {

@@ -6,7 +6,7 @@ use bramah_cell::{Counts, LinkStatus, Status};
 use bramah_machine::internal::access::Store;
 use bramah_machine::internal::quotas;
 use bramah_metrics::{Kind, MetricsText};
-use bramah_wire::v1::{ScheduledBackups, Warning};
+use bramah_wire::v1::Warning;
 
 use super::text::Metrics;
 use super::{Sources, etcd_names, keyspace_status};
@@ -20,7 +20,7 @@ pub fn write(sources: &Sources<'_>) -> String {
     let mut text = MetricsText::new("bramah_");
     write_replica(&mut text, &status);
     write_warnings(&mut text, sources.warnings);
-    write_backups(&mut text, sources.backups.as_ref(), &status);
+    write_backups(&mut text, sources, &status);
     write_consensus(&mut text, &status, &counts, sources.cell.leader_priority());
     write_links(&mut text, &sources.cell.links());
     write_spares(&mut text, sources.cell);
@@ -108,7 +108,8 @@ fn write_warnings(text: &mut MetricsText, warnings: &[Warning]) {
 }
 
 /// A replica without `backup.to` has no samples.
-fn write_backups(text: &mut MetricsText, backups: Option<&ScheduledBackups>, status: &Status) {
+fn write_backups(text: &mut MetricsText, sources: &Sources<'_>, status: &Status) {
+    let backups = sources.backups.as_ref();
     let mut seconds = |name, help, value_ms: Option<u64>| {
         let gauge = text.gauge(name, help);
         if let Some(value_ms) = value_ms {
@@ -124,6 +125,12 @@ fn write_backups(text: &mut MetricsText, backups: Option<&ScheduledBackups>, sta
     );
     let lag_ms = backups.and_then(|it| it.archive_lag_ms);
     seconds("archive_lag_seconds", "Archive lag: all changes older than this are in the log archive", lag_ms);
+    let reach_ms = sources.short_reach.map(|reach| reach.as_millis() as u64);
+    seconds(
+        "restore_reach_seconds",
+        "How far back a restore reaches, while old backups give way to the data",
+        reach_ms,
+    );
 }
 
 fn write_consensus(text: &mut MetricsText, status: &Status, counts: &Counts, priority: u8) {

@@ -12,6 +12,8 @@ pub struct Sources<'a> {
     pub traffic: &'a Traffic,
     pub warnings: &'a [Warning],
     pub backups: Option<ScheduledBackups>,
+    /// How far back a restore reaches, while that is less than the settings ask for.
+    pub short_reach: Option<std::time::Duration>,
     /// How many connections clients may have.
     pub max_connections: usize,
     pub keyspace_watches: usize,

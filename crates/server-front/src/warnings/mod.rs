@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bramah_cell::backup::utc_text;
 use bramah_cell::{Cell, WallClock};
-use bramah_wire::diagnosis::{ANONYMOUS, LOCKS, PLAIN_TEXT, REPAIR, REPLACEMENT};
+use bramah_wire::diagnosis::{ANONYMOUS, LOCKS, PLAIN_TEXT, REPAIR, REPLACEMENT, RETENTION};
 use bramah_wire::tls::{TlsError, roots, server_config};
 use bramah_wire::v1::Warning;
 use parking_lot::Mutex;
@@ -42,11 +42,12 @@ const MEMBERS: &str = "members";
 const AUDIT_LOG: &str = "audit_log";
 
 /// What warnings can be about. These names are in the status and the metrics.
-pub(crate) const TOPICS: [&str; 19] = [
+pub(crate) const TOPICS: [&str; 20] = [
     PLAIN_TEXT,
     ANONYMOUS,
     CERTIFICATE,
     backups::TOPIC,
+    RETENTION,
     AUDIT_LOG,
     OTHER_CELL,
     room::MEMORY,
@@ -113,6 +114,7 @@ impl Warnings {
             all.extend(about(mirror_status::TOPIC, cell.read(mirror_status::warnings)));
             all.extend(about(LOCKS, cell.read(mirror_status::about_locks)));
             all.extend(spares::warnings(cell));
+            all.extend(about(RETENTION, self.backups.retention_notice(cell)));
             let problem = cell.read(move_status::of).map(|it| it.problem).filter(|it| !it.is_empty());
             all.extend(about(move_status::TOPIC, problem));
         }

@@ -37,6 +37,9 @@ pub const LOCKS: &str = "locks";
 /// The topic of notices about what spares do: a countdown, a suspension, or a replacement that is done.
 pub const REPLACEMENT: &str = "replacement";
 
+/// The topic of the notice that backups have given way to the data, so that a restore reaches less far back than the settings ask.
+pub const RETENTION: &str = "retention";
+
 /// Whether a warning needs action soon. Plain text and anonymous access do not, because many cells have them on purpose.
 /// Neither does a repair that is done.
 pub fn is_urgent(about: &str) -> bool {
@@ -115,7 +118,7 @@ fn own_problems(replica: &Replica) -> Vec<Problem> {
         problems.push(Problem::new(severity, what, advice).about(Some(number)));
     };
     for warning in status.warnings.iter().filter(|warning| is_urgent(&warning.about)) {
-        let severity = if [LOCKS, REPLACEMENT].contains(&&*warning.about) {
+        let severity = if [LOCKS, REPLACEMENT, RETENTION].contains(&&*warning.about) {
             Severity::Notice
         } else {
             Severity::Degraded

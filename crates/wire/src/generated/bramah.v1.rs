@@ -2821,6 +2821,12 @@ pub struct PeerBackups {
     pub archived_ms: u64,
     #[prost(uint64, tag = "3")]
     pub newest_backup_ms: u64,
+    /// The last log entry in the newest backup. Releases before 0.1.3 do not send it.
+    #[prost(uint64, tag = "4")]
+    pub newest_backup_index: u64,
+    /// Some member has removed backups or parts of the archive up to this time, to make room for its data.
+    #[prost(uint64, tag = "5")]
+    pub dropped_until_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeRequest {

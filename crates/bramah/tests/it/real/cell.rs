@@ -293,6 +293,10 @@ impl RealCell {
         run(&[&["--addresses", &self.layout.addresses()], arguments].concat())
     }
 
+    pub(crate) fn client_address(&self, replica: Host) -> &str {
+        &self.layout.replicas[replica - 1].0
+    }
+
     /// A session that begins at this replica, and goes elsewhere only when it has to.
     pub(crate) async fn client_at(&self, replica: Host) -> Client {
         session(&self.layout.addresses(), Route::Fixed(replica - 1)).await

@@ -116,6 +116,17 @@ impl Disk {
         }
     }
 
+    /// Takes all the space but this much.
+    pub(crate) fn leave_free(&self, bytes: u64) {
+        let surplus = self.free_bytes().checked_sub(bytes).expect("that much is free");
+        std::fs::write(self.ballast(), vec![1; surplus as usize]).expect("there is room");
+    }
+
+    pub(crate) fn free_bytes(&self) -> u64 {
+        let statistics = rustix::fs::statvfs(&self.path).expect("it is mounted");
+        statistics.f_bavail * statistics.f_frsize
+    }
+
     /// Gives the space back.
     pub(crate) fn empty(&self) {
         std::fs::remove_file(self.ballast()).expect("the file that fills the disk");

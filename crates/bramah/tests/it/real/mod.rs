@@ -26,6 +26,7 @@ mod power;
 mod archive;
 mod record;
 mod rolling;
+mod shared_disk;
 mod slow;
 mod soak;
 pub(crate) mod tool;

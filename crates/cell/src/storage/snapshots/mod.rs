@@ -123,6 +123,15 @@ impl SnapshotStore {
         }
     }
 
+    /// The size of all snapshots, including those that are being written or received. Blocks.
+    pub(crate) fn bytes_on_disk(&self) -> io::Result<u64> {
+        let Inner { disk, folder, .. } = &*self.inner;
+        // A file may be renamed or removed meanwhile.
+        let length =
+            |name: String| disk.open(&folder.join(name), Access::Read).and_then(|file| file.length()).ok();
+        Ok(disk.list(folder)?.into_iter().filter_map(length).sum())
+    }
+
     /// The newest complete snapshot. Does not block.
     pub fn newest(&self) -> Option<SnapshotFile> {
         self.inner.newest.lock().clone()
