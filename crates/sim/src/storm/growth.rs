@@ -34,6 +34,10 @@ impl Storm {
         if !self.grows() {
             return;
         }
+        // With the timeouts for distant replicas, founding takes longer than the start-up.
+        if !self.wait_until(LONGEST_CHANGE_MS, |storm| storm.leader().is_some()) {
+            return self.watch.report("the founder of a cell without faults did not lead".to_owned());
+        }
         let alone = self.random.random_range(ALONE_MS.0..=ALONE_MS.1);
         self.run_for(alone);
         self.new_replica();
