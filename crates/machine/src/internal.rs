@@ -35,13 +35,13 @@ pub use crate::results::notice::{Cause, Embargo, Notice};
 pub use crate::results::rejection::Rejection;
 pub use crate::results::reply::{MirrorEnd, Opened, Renewal, Reply};
 pub use crate::results::response::Response;
+pub use crate::rules::{ACCESS_VERSION, EMBARGO_VERSION, FLEET_VERSION, LAPSE_VERSION, SHARING_VERSION};
 pub use crate::sessions::session::Lapse;
 pub use crate::state::counts::has_moved;
 pub use crate::state::{
     LiftFence, NoteMembers, Obstacle, Replacement, Roster, Standby, free_permit, notice_at, notices,
     obstacle, owner_of, room_for_history, roster,
 };
-pub use crate::version::{ACCESS_VERSION, EMBARGO_VERSION, FLEET_VERSION, LAPSE_VERSION, SHARING_VERSION};
 pub use crate::{caching, mirror, planted};
 
 /// A live move from etcd.

@@ -21,7 +21,6 @@ use crate::state::State;
 use crate::tree::event::{Change, Event};
 use crate::tree::node::{Kind, Node};
 use crate::tree::quota::Quotas;
-use crate::version::{NEWEST_VERSION, OLDEST_VERSION};
 
 /// No count comes near this value in the life of a cell, so counting cannot overflow.
 const MAX_COUNT: u64 = u64::MAX / 2;
@@ -87,9 +86,7 @@ impl State {
     }
 
     fn counts_are_sane(&self) -> Check {
-        ensure((OLDEST_VERSION..=NEWEST_VERSION).contains(&self.version), || {
-            format!("version {} of the rules does not exist", self.version)
-        })?;
+        ensure(self.rules.are_known(), || format!("version {} of the rules does not exist", self.version()))?;
         for (name, count) in [
             ("revision", self.tree.revisions.newest),
             ("instance", self.tree.instances),
@@ -177,7 +174,7 @@ impl State {
             format!("the kept answers have {parts} parts, but {} are recorded", sessions.parts)
         })?;
         // Newer rules limit the bytes, but answers that were kept before may be more.
-        ensure(self.version > 1 || parts < MAX_KEPT_ANSWERS + MAX_TXN_PARTS, || {
+        ensure(self.rules.limits_answers_by_bytes() || parts < MAX_KEPT_ANSWERS + MAX_TXN_PARTS, || {
             "there are too many kept answers".to_owned()
         })?;
         let (mut kept, mut bytes) = (0, 0);
@@ -215,7 +212,7 @@ impl State {
 
     fn sessions_have_openers(&self) -> Check {
         let sessions = &self.sessions.sessions;
-        let limit = session_limit(self.version);
+        let limit = session_limit(self.rules);
         ensure(sessions.len() as u64 <= limit.most + limit.reserve, || {
             "there are too many sessions".to_owned()
         })?;
@@ -230,7 +227,7 @@ impl State {
     /// without one, it would have been deleted.
     fn handles_belong_to_sessions(&self) -> Check {
         let SharedLimit { most, reserve, .. } = HANDLE_LIMIT;
-        let most = if self.version > 1 { most + reserve } else { most };
+        let most = if self.rules.reserves_shares() { most + reserve } else { most };
         ensure(self.handle_count() as u64 <= most, || "there are too many handles".to_owned())?;
         let mut open: BTreeMap<u64, u64> = BTreeMap::new();
         let mut placed = 0;
@@ -343,7 +340,7 @@ impl State {
     }
 
     fn keys_expire_in_order(&self, what: &str, keys: &Keys) -> Check {
-        ensure(self.version > 1 || keys.kept.len() <= keys.most, || {
+        ensure(self.rules.limits_answers_by_bytes() || keys.kept.len() <= keys.most, || {
             format!("there are too many entries of the kind {what}")
         })?;
         ensure(keys.kept.len() == keys.by_expiry.len(), || {

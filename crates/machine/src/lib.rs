@@ -16,7 +16,7 @@
 //! has asked the other cells (`server-mirrors/fence.rs`), or the operator has resumed it.
 
 // Each module uses only modules above it. `cargo xtask tidy` checks this.
-mod version;
+mod rules;
 #[doc(hidden)]
 pub mod planted;
 mod names;
@@ -73,6 +73,7 @@ pub use permissions::{Permissions, Readable};
 pub use results::invalid::{Invalid, TxnPart};
 pub use results::outcome::{Answer, Outcome, QuotaKind, RangeLimit, Refusal};
 pub use results::stat::{DirectoryEntry, FileContents, NodeKind, Stat};
+pub use rules::{HISTORY_VERSION, NEWEST_VERSION, OLDEST_VERSION};
 pub use sessions::handle::{
     HANDLES_SHARE, Handle, MAX_HANDLE_NAMES_BYTES, MAX_HANDLES, MAX_HANDLES_PER_SESSION, Mode, Place,
 };
@@ -90,7 +91,6 @@ pub use tree::acl_text::text_lines;
 pub use tree::event::{Change, Event};
 pub use tree::node::{File, Kind, Node};
 pub use tree::quota::{Quota, Usage};
-pub use version::{HISTORY_VERSION, NEWEST_VERSION, OLDEST_VERSION};
 
 // These were released under these names. The list never grows.
 #[doc(hidden)]

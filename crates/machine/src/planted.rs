@@ -305,7 +305,7 @@ pub const fn program_knows(_version: u32) {}
 
 /// The version whose rules apply, which [`Bug::RuleTooEarly`] changes.
 #[cfg(feature = "planted")]
-pub(crate) fn rules(version: u32) -> u32 {
+pub(crate) fn version(version: u32) -> u32 {
     if is(Bug::RuleTooEarly) {
         version.max(PROGRAM_KNOWS.load(std::sync::atomic::Ordering::Relaxed))
     } else {
@@ -316,6 +316,6 @@ pub(crate) fn rules(version: u32) -> u32 {
 /// The version whose rules apply.
 #[cfg(not(feature = "planted"))]
 #[inline(always)]
-pub(crate) const fn rules(version: u32) -> u32 {
+pub(crate) const fn version(version: u32) -> u32 {
     version
 }

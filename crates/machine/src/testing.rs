@@ -11,11 +11,11 @@ use crate::names::id::{HandleId, SessionId};
 use crate::names::path::Path;
 use crate::results::outcome::{Answer, Outcome, Refusal};
 use crate::results::stat::NodeKind;
+use crate::rules::NEWEST_VERSION;
 use crate::sessions::handle::{Mode, Place};
 use crate::sessions::session::Identity;
 use crate::state::State;
 use crate::tree::event::Event;
-use crate::version::NEWEST_VERSION;
 
 /// A state, and the time and events that applying commands to it needs.
 pub(crate) struct Cell {

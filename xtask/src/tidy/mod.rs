@@ -9,6 +9,7 @@ mod rust_code;
 mod modules;
 mod published;
 mod purity;
+mod versions;
 mod snippets;
 mod sources;
 mod home_folders;
@@ -49,6 +50,7 @@ pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
     for file in &files {
         problems.extend(home_folders::problems(file));
         problems.extend(purity::problems(file));
+        problems.extend(versions::problems(file));
         if file.path.ends_with(".rs") && !file.path.contains(GENERATED) {
             problems.extend(sources::problems(file));
         }

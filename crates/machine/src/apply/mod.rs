@@ -14,7 +14,6 @@ use crate::command::{
 use crate::encoding::batch::{Batch, BatchError, LogEntry};
 use crate::encoding::conditions::Conditions;
 use crate::encoding::disguise::released;
-use crate::encoding::tagged::TAGGED_VERSION;
 use crate::keyspace::{COMPARES_PER_ENTRY, Call, Effects, GROUP};
 use crate::names::id::SessionId;
 use crate::names::principal::Principal;
@@ -25,13 +24,13 @@ use crate::results::outcome::{Answer, Outcome, Refusal};
 use crate::results::rejection::Rejection;
 use crate::results::reply::{Opened, Reply};
 use crate::results::response::Response;
+use crate::rules::Rules;
 use crate::sessions::idempotency::{KEYS_SHARE_BYTES, Keys};
 use crate::sessions::kept;
 use crate::sessions::session::{Identity, KEPT_SHARE_BYTES};
 use crate::state::counts::has_moved;
 use crate::state::{State, WORK_PER_ENTRY};
 use crate::tree::event::Event;
-use crate::version::{EMBARGO_VERSION, HISTORY_VERSION, LAPSE_VERSION, SHARING_VERSION};
 use crate::{consul, mirror, planted};
 
 /// The answer to a transaction with this many operations is no larger than a refusal.
@@ -154,7 +153,7 @@ impl State {
             let own = conditions.next_if(|(of, _)| *of == index).map(|(_, own)| own);
             let (sender, op) = match tagged.next_if(|(of, _)| *of == index) {
                 None => request.into_op(),
-                Some((_, op)) if self.version >= TAGGED_VERSION => (request.identity, op),
+                Some((_, op)) if self.rules.has_tagged_commands() => (request.identity, op),
                 Some(_) => {
                     outcomes.push(Err(Refusal::invalid(TAGGED_TOO_EARLY).into()));
                     continue;
@@ -237,7 +236,11 @@ impl State {
         let outcome = self.answer(sender, op, conditions, changes);
         self.stamp_for_consul(&changes.events[seen..]);
         self.locks.merge_wanted(changes.events);
-        if self.version >= 2 { outcome } else { outcome.map_err(|it| it.map_plain(Refusal::with_text)) }
+        if self.rules.keeps_reasons_of_refusals() {
+            outcome
+        } else {
+            outcome.map_err(|it| it.map_plain(Refusal::with_text))
+        }
     }
 
     /// Executes a request, or finds the answer that its first copy got.
@@ -265,7 +268,7 @@ impl State {
                 let reply = self.call_keyspace(*call, &principal, is_revoked, changes.effects)?;
                 self.as_stored(Ok(reply))
             }
-            (None, Op::Consul(call)) if self.version >= consul::SINCE_VERSION => {
+            (None, Op::Consul(call)) if self.rules.includes(consul::SINCE_VERSION) => {
                 Ok(self.perform_for_consul(*call, conditions, &Caller::sessionless(principal), changes))
             }
             (None, op) => self.perform(op, conditions, &Caller::sessionless(principal), changes),
@@ -288,7 +291,7 @@ impl State {
             return Reply::DONE;
         }
         let tells_renewal =
-            matches!(operation, consul::Operation::Renew(_)) && self.version >= SHARING_VERSION;
+            matches!(operation, consul::Operation::Renew(_)) && self.rules.tells_consul_renewals();
         let result = match conditions.map(|conditions| self.check_token(conditions, &caller.principal)) {
             Some(Err(revoked)) => Err(revoked.into()),
             _ => self.call_consul(operation, &caller.principal, &mut news.keys, |state, command| {
@@ -319,7 +322,7 @@ impl State {
         conditions: Option<&Conditions>,
         changes: &mut Changes<'_>,
     ) -> Response {
-        if let Some(outcome) = self.sessions.admit(session, number, confirmed, self.version)? {
+        if let Some(outcome) = self.sessions.admit(session, number, confirmed, self.rules)? {
             return outcome;
         }
         self.check_room_for_answer(session, number, &op)?;
@@ -368,8 +371,8 @@ impl State {
         changes: &mut Changes<'_>,
     ) -> Response {
         let (now_ms, opens) = (self.time_ms, matches!(op, Op::Plain(Command::OpenSession(_))));
-        let version = self.version;
-        if let Some(outcome) = self.keys_for(opens).admit(&key, &caller.principal, now_ms, version)? {
+        let rules = self.rules;
+        if let Some(outcome) = self.keys_for(opens).admit(&key, &caller.principal, now_ms, rules)? {
             return outcome;
         }
         if !opens && self.is_crowded() && self.keys.owners.of(&caller.principal) >= KEYS_SHARE_BYTES {
@@ -377,7 +380,11 @@ impl State {
         }
         let outcome = self.perform(op, conditions, caller, changes);
         if !is_overload(&outcome) {
-            let owner = if version >= 2 { caller.principal.clone() } else { Principal::anonymous() };
+            let owner = if rules.limits_answers_by_bytes() {
+                caller.principal.clone()
+            } else {
+                Principal::anonymous()
+            };
             let kept = self.to_keep(&outcome);
             self.keys_for(opens).keep_answer(key, owner, now_ms, kept);
         }
@@ -386,9 +393,9 @@ impl State {
 
     /// The part of an outcome that is kept for copies of the command.
     fn to_keep(&self, outcome: &Response) -> Response {
-        match planted::rules(self.version) {
-            1 => outcome.clone().map_err(|it| it.map_plain(Refusal::with_text)),
-            _ => kept::abridged(outcome),
+        match Rules::of(planted::version(self.version())).keeps_reasons_of_refusals() {
+            false => outcome.clone().map_err(|it| it.map_plain(Refusal::with_text)),
+            true => kept::abridged(outcome),
         }
     }
 
@@ -406,17 +413,16 @@ impl State {
         caller: &Caller,
         changes: &mut Changes<'_>,
     ) -> Response {
-        let options =
-            conditions.filter(|_| self.version >= EMBARGO_VERSION).map_or(&[][..], |it| &it.opening);
+        let options = conditions.filter(|_| self.rules.has_open_options()).map_or(&[][..], |it| &it.opening);
         let response =
             self.check(&op, conditions, caller).and_then(|()| self.execute(op, options, caller, changes));
         self.as_stored(response)
     }
 
     fn as_stored(&self, response: Response) -> Response {
-        match self.version {
-            EMBARGO_VERSION.. => response,
-            _ => Ok(Reply::Plain(released(response)?)),
+        match self.rules.keeps_typed_responses() {
+            true => response,
+            false => Ok(Reply::Plain(released(response)?)),
         }
     }
 
@@ -433,10 +439,8 @@ impl State {
     /// Refuses what the cell version does not have yet, as the replicas of that version do.
     fn check_version(&self, op: &Op) -> Result<(), Refusal> {
         match op {
-            Op::Mirror(command) if self.version < command.since_version() => Err(mirror::malformed()),
-            Op::SetCapacity(_) if self.version < HISTORY_VERSION => {
-                Err(Refusal::Invalid(Invalid::LeadersAlone))
-            }
+            Op::Mirror(command) if !self.rules.includes(command.since_version()) => Err(mirror::malformed()),
+            Op::SetCapacity(_) if !self.rules.has_history() => Err(Refusal::Invalid(Invalid::LeadersAlone)),
             // These check the version after the permissions, if they need a newer one.
             Op::Plain(_) | Op::WriteMap(_) => Ok(()),
             Op::Mirror(_) | Op::MalformedMirror | Op::SetCapacity(_) | Op::NameHistory { .. } => Ok(()),
@@ -448,9 +452,9 @@ impl State {
             | Op::NoteProgress(_)
             | Op::Move(_)
             | Op::LiftFence(_) => Ok(()),
-            Op::NoteMembers(_) | Op::Consul(_) if self.version >= crate::version::EMBARGO_VERSION => Ok(()),
+            Op::NoteMembers(_) | Op::Consul(_) if self.rules.includes(7) => Ok(()),
             Op::NoteMembers(_) | Op::Consul(_) => Err(Refusal::invalid("this command needs cell version 7")),
-            Op::SetPrefixQuota(_) | Op::RemoveUnusedService(_) if self.version >= SHARING_VERSION => Ok(()),
+            Op::SetPrefixQuota(_) | Op::RemoveUnusedService(_) if self.rules.includes(8) => Ok(()),
             Op::SetPrefixQuota(_) | Op::RemoveUnusedService(_) => {
                 Err(Refusal::invalid("this command needs cell version 8"))
             }
@@ -538,7 +542,7 @@ impl State {
     ) -> Response {
         options.iter().try_for_each(|option| option.check(self, &open, &caller.principal))?;
         let mut acquire = options.iter().find_map(OpenOption::acquires);
-        if let Some(shared) = open.acquires().filter(|_| self.version >= LAPSE_VERSION) {
+        if let Some(shared) = open.acquires().filter(|_| self.rules.opens_with_lock()) {
             (acquire, open.within) = (Some(shared), None);
         }
         let (has_moved, first_new) = (has_moved(self, &open.path), self.tree.instances + 1);

@@ -7,7 +7,6 @@ use crate::names::path::Path;
 use crate::results::invalid::Invalid;
 use crate::results::outcome::{Answer, Outcome, Refusal};
 use crate::state::State;
-use crate::version::{CACHING_VERSION, LAPSE_VERSION};
 
 /// Allows the session to cache a node and everything below it, until the session ends. The node need not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,10 +21,11 @@ impl DeclareCache {
         state.check_caching()?;
         let subtree = state.tree.own(self.path);
         let Err(too_many) = state.declarations.add(session, subtree.clone()) else { return Ok(Answer::Done) };
-        let merged = state.session(session).filter(|_| state.version >= LAPSE_VERSION).and_then(|owner| {
-            let permissions = state.permissions(&owner.principal);
-            state.declarations.merged(session, &subtree, |top| permissions.read(top).is_ok())
-        });
+        let merged =
+            state.session(session).filter(|_| state.rules.merges_cached_subtrees()).and_then(|owner| {
+                let permissions = state.permissions(&owner.principal);
+                state.declarations.merged(session, &subtree, |top| permissions.read(top).is_ok())
+            });
         let merged = merged.ok_or(Refusal::Invalid(too_many))?;
         state.declarations.remove(session);
         merged
@@ -40,9 +40,9 @@ impl State {
     /// Refuses caching if the cell version does not support it. A front end calls this before it proposes
     /// [`DeclareCache`], because older binaries cannot decode that command.
     pub fn check_caching(&self) -> Result<(), Refusal> {
-        match self.version {
-            CACHING_VERSION.. => Ok(()),
-            version => Err(Refusal::Invalid(Invalid::NoCaching { version })),
+        match self.rules.has_caches() {
+            true => Ok(()),
+            false => Err(Refusal::Invalid(Invalid::NoCaching { version: self.version() })),
         }
     }
 
@@ -79,6 +79,7 @@ mod tests {
     use crate::command::{Command, RaiseVersion, SetAcl};
     use crate::limits::MAX_CACHED_SUBTREES;
     use crate::names::principal::AclNames;
+    use crate::rules::{CACHING_VERSION, LAPSE_VERSION};
     use crate::testing::{Cell, path};
 
     fn declare(text: &str) -> Command {

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::names::history::History;
 use crate::results::invalid::Invalid;
 use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::rules::{NEWEST_VERSION, Rules};
 use crate::state::State;
-use crate::version::{EMBARGO_VERSION, FLEET_VERSION, LAPSE_VERSION, NEWEST_VERSION};
 
 /// Raises the cell version, beginning within this entry. The leader sends it once every member supports the
 /// version: a replica that does not cannot read the entry, and stops.
@@ -31,22 +31,23 @@ impl RaiseVersion {
 
     /// Whether this program supports the version.
     pub(crate) fn is_known(self) -> bool {
-        self.to <= NEWEST_VERSION
+        Rules::of(NEWEST_VERSION).includes(self.to)
     }
 
     pub(crate) fn apply(self, state: &mut State) -> Outcome {
         if !self.is_known() {
             return Err(Refusal::Invalid(Invalid::UnknownRules { known: NEWEST_VERSION, to: self.to }));
         }
-        if self.to >= LAPSE_VERSION {
+        let before = state.rules;
+        let wanted = Rules::of(self.to);
+        if wanted.enforces_fence() {
             state.lift_unenforced_fence();
         }
-        if state.version < EMBARGO_VERSION && self.to >= EMBARGO_VERSION {
+        if wanted.stores_embargoes() && !before.stores_embargoes() {
             state.leave_version_6();
         }
-        let begins_wider_stamps = state.version < FLEET_VERSION && self.to >= FLEET_VERSION;
-        state.version = state.version.max(self.to);
-        if begins_wider_stamps {
+        state.rules = before.raised_to(wanted);
+        if wanted.has_wider_stamps() && !before.has_wider_stamps() {
             state.begin_wider_stamps();
         }
         state.follow_root_generation();
@@ -59,9 +60,9 @@ mod tests {
     use super::*;
     use crate::command::{Command, Request};
     use crate::encoding::batch::{Batch, BatchBuilder, BatchError};
+    use crate::rules::OLDEST_VERSION;
     use crate::sessions::session::Identity;
     use crate::testing::*;
-    use crate::version::OLDEST_VERSION;
 
     fn raise(to: u32) -> Command {
         Command::RaiseVersion(RaiseVersion { to })

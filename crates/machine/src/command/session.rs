@@ -74,7 +74,7 @@ impl OpenSession {
             opened_ms: state.time_ms,
             ..Session::default()
         };
-        let session = state.sessions.open(session, state.version)?;
+        let session = state.sessions.open(session, state.rules)?;
         Ok(Answer::SessionOpened { session, lease_ms: self.lease_ms })
     }
 

@@ -11,7 +11,6 @@ use crate::results::outcome::{Answer, Outcome, Refusal};
 use crate::state::State;
 use crate::tree::event::{Change, Event};
 use crate::tree::quota::Quota;
-use crate::version::SHARING_VERSION;
 
 /// Sets the ACL names of a node. Open handles keep their rights until the leader has checked them (guarantee
 ///
@@ -54,7 +53,7 @@ impl SetQuota {
     pub(crate) fn apply(self, state: &mut State) -> Outcome {
         let is_new = self.quota != Quota::default() && !state.tree.quotas.table.contains_key(&self.path);
         if let Some(folder) = folder_of(&self.path)
-            .filter(|_| is_new && state.consul.is_some() && state.version >= SHARING_VERSION)
+            .filter(|_| is_new && state.consul.is_some() && state.rules.has_prefix_quotas())
         {
             let prefix = if folder.is_empty() { "''".to_owned() } else { format!("{folder}/") };
             return Err(Refusal::invalid(format!(

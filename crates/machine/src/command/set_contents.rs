@@ -16,7 +16,6 @@ use crate::tree::event::{Change, Event};
 use crate::tree::health::only_changes_health;
 use crate::tree::node::{Kind, NewNode, Node};
 use crate::tree::quota::{Claim, Usage};
-use crate::version::SHARING_VERSION;
 
 /// Maximum size of a file in bytes. Files are small on purpose (Chubby §2.2).
 pub const MAX_CONTENTS_BYTES: usize = 256 * 1024;
@@ -56,7 +55,7 @@ impl SetContents {
         let (before, after) = (Usage::of(&node.kind), Usage::of(&kind));
         let is_of_health = LazyCell::new(|| only_changes_health(&self.path, &node.kind, &kind));
         if let Err(refusal) = tree.quotas.check(&self.path, claim, before, after) {
-            if state.version < SHARING_VERSION || !*is_of_health {
+            if !state.rules.has_vital_writes() || !*is_of_health {
                 return Err(refusal);
             }
             tree.quotas.check(&self.path, Some(Claim::Vital), before, after)?;

@@ -168,7 +168,7 @@ fn carry_out(
     events: &mut Vec<Event>,
 ) -> Result<Vec<Answer>, Refusal> {
     let (before, told) = (state.clone(), events.len());
-    let caller = if state.version >= 2 { caller.in_txn() } else { caller.clone() };
+    let caller = if state.rules.empties_after_transactions() { caller.in_txn() } else { caller.clone() };
     let mut answers = Vec::with_capacity(operations.len());
     for (part, operation) in (0..).zip(operations) {
         match state.carry_out_part(operation.command(), &caller, events) {

@@ -11,8 +11,8 @@ use super::stamps::{Stamps, Subject};
 use crate::keyspace::Senders;
 use crate::limits::MAX_LOCK_DELAY_MS;
 use crate::names::path::Path;
+use crate::rules::Rules;
 use crate::tree::event::{Change, Event};
-use crate::version::FLEET_VERSION;
 
 #[derive(Clone, Debug, Default)]
 pub struct Table {
@@ -52,12 +52,12 @@ impl Table {
     }
 
     /// Follows a change of the tree.
-    pub(crate) fn note(&mut self, event: &Event, version: u32, only_changes_health: bool) {
-        let wider = match version {
-            FLEET_VERSION.. => {
+    pub(crate) fn note(&mut self, event: &Event, rules: Rules, only_changes_health: bool) {
+        let wider = match rules.has_wider_stamps() {
+            true => {
                 Subject::wider(&event.path, self.attachments.contains_key(&event.path), only_changes_health)
             }
-            _ => Vec::new(),
+            false => Vec::new(),
         };
         self.stamps.note(event, wider);
         if event.change == Change::Deleted {

@@ -22,9 +22,9 @@ use crate::names::principal::Principal;
 use crate::op::Op;
 use crate::results::outcome::Outcome;
 use crate::results::response::{Response, Stored};
+use crate::rules::NEWEST_VERSION;
 use crate::sessions::session::Identity;
 use crate::state::NoteMembers;
-use crate::version::NEWEST_VERSION;
 
 /// Maximum size of a batch of several requests in bytes.
 pub const MAX_BATCH_BYTES: usize = 1024 * 1024;

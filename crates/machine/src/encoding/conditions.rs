@@ -17,7 +17,6 @@ use crate::results::outcome::Refusal;
 use crate::results::rejection::Rejection;
 use crate::sessions::idempotency::{KeptAnswer, MAX_KEYS_BYTES};
 use crate::state::State;
-use crate::version::ACCESS_VERSION;
 
 /// How long the last step on a subject is remembered: longer than any request lasts.
 const STEP_RETENTION_MS: u64 = 130_000;
@@ -77,7 +76,7 @@ impl Conditions {
 
 /// Whether a principal's tokens of this generation were revoked by its name.
 pub fn is_superseded(state: &State, principal: &Principal, generation: u64) -> bool {
-    state.version >= ACCESS_VERSION && generation < state.tree.acls.token_generation(principal)
+    state.rules.has_token_generations() && generation < state.tree.acls.token_generation(principal)
 }
 
 #[doc(hidden)]

@@ -16,7 +16,7 @@ use crate::cells::embargoes::Embargoes;
 use crate::cells::mirrors::Mirrors;
 use crate::names::principal::Principal;
 use crate::planted::{self, Bug};
-use crate::version::{EMBARGO_VERSION, HISTORY_VERSION, LAPSE_VERSION};
+use crate::rules::Rules;
 
 /// How many versions one [`Operation::Upkeep`] or compaction sweeps, and how many leases the former ends.
 const SWEPT_AT_ONCE: usize = 2_000;
@@ -87,7 +87,7 @@ pub enum Operation {
     Upkeep {
         /// Also revoke some of the expired leases.
         ends_leases: bool,
-        /// First compact up to this revision, unless that was done. From [`HISTORY_VERSION`] on it may be the next
+        /// First compact up to this revision, unless that was done. From cell version 5 on it may be the next
         /// revision, which is then created without changes. Nothing else frees what the newest revision has deleted.
         compacts_to: Option<i64>,
     },
@@ -143,7 +143,7 @@ pub(crate) struct Surroundings<'a> {
 
 /// What other cells have taken over of the keys, or may have.
 pub(crate) struct Sharing<'a> {
-    pub(crate) version: u32,
+    pub(crate) rules: Rules,
     pub(crate) mirrors: &'a Mirrors,
     pub(crate) is_fenced: bool,
     pub(crate) embargoes: &'a Embargoes,
@@ -252,14 +252,14 @@ impl Keyspace {
         }
         if let Operation::Upkeep { compacts_to: Some(next), .. } = operation
             && next == self.store.revision + 1
-            && around.sharing.version >= HISTORY_VERSION
+            && around.sharing.rules.compacts_newest_revision()
             && !self.is_importing()
             && InCharge::during(around.moving).is_cell_alone()
         {
             self.store.revision = next;
         }
         if matches!(operation, Operation::Upkeep { ends_leases: true, .. })
-            && around.sharing.version < EMBARGO_VERSION
+            && !around.sharing.rules.stores_embargoes()
         {
             self.prolong_withheld_leases(around.sharing.embargoes, around.now_ms);
         }
@@ -322,8 +322,7 @@ impl Keyspace {
         // A key with a placeholder lease would never expire.
         let borrows_lease = |step: &Step| matches!(step, Step::Put(Put { lease: Some(id), .. }) if self.has_mirrored_keys(*id, mirrors));
         let changes = |step: &Step| {
-            step.written_mirror(mirrors).is_some()
-                || (sharing.version >= LAPSE_VERSION && borrows_lease(step))
+            step.written_mirror(mirrors).is_some() || (sharing.rules.mirrors_leases() && borrows_lease(step))
         };
         match operation {
             _ if mirrors.is_empty() => false,

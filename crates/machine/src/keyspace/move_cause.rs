@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::rules::Rules;
+
 use super::Alarm;
 
 /// The order is part of the durable format. A `String` is the error of a call, for people to read.
@@ -89,7 +91,7 @@ impl MoveCause {
     /// The cause as a cell of this version records it.
     #[must_use]
     pub fn in_version(self, version: u32) -> MoveCause {
-        if version < crate::version::EMBARGO_VERSION { MoveCause::Untyped(self.to_string()) } else { self }
+        if Rules::of(version).types_move_causes() { self } else { MoveCause::Untyped(self.to_string()) }
     }
 
     pub(crate) fn of_text(text: String) -> Option<MoveCause> {

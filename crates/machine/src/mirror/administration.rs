@@ -23,7 +23,6 @@ use crate::state::State;
 use crate::tree::event::Event;
 use crate::tree::node::{Kind, NewNode};
 use crate::tree::quota::Usage;
-use crate::version::LAPSE_VERSION;
 
 /// No honest source comes near this revision, and counting on from it cannot overflow.
 const MAX_SOURCE_REVISION: u64 = 1 << 60;
@@ -135,7 +134,7 @@ impl State {
     /// How many nodes or keys a mirror has, and how many of them a promotion would delete. This reads all of them.
     pub fn count_mirror(&self, target: &Scope) -> (u64, u64) {
         let items = self.items(target);
-        let stay = matches!(target, Scope::Keys(_)) && self.version >= LAPSE_VERSION;
+        let stay = matches!(target, Scope::Keys(_)) && self.rules.mirrors_leases();
         (items.len() as u64, items.iter().filter(|item| item.is_ephemeral() && !stay).count() as u64)
     }
 
@@ -177,7 +176,7 @@ impl State {
                 Scope::Tree(top) => self.check_place(top).is_ok(),
                 Scope::Keys(_) => true,
             };
-            let is_used = self.version >= LAPSE_VERSION && !self.items(&target).is_empty();
+            let is_used = self.rules.switches_mirrors() && !self.items(&target).is_empty();
             let mirror =
                 Mirror { current_ms: self.time_ms, ..Mirror::new(id, target, cell, source, history) };
             if is_free && is_used && matches!(self.check_new_mirror(&mirror), Ok(None)) {

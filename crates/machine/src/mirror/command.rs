@@ -14,7 +14,7 @@ use super::source::Summary;
 use crate::cells::mirrors::{Mirror, Pause, SourcePast};
 use crate::names::path::Path;
 use crate::names::scope::Scope;
-use crate::version::{HISTORY_VERSION, LAPSE_VERSION};
+use crate::rules::{HISTORY_VERSION, LAPSE_VERSION};
 
 /// Larger steps are applied on another thread, and invalidate all that is cached of the mirror.
 const SMALL_STEP_BYTES: usize = 32 << 10;

@@ -10,7 +10,6 @@ use crate::names::scope::Scope;
 use crate::results::notice::{Cause, Embargo};
 use crate::state::State;
 use crate::tree::event::Event;
-use crate::version::EMBARGO_VERSION;
 
 /// A cell that mirrors data of this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,7 +88,8 @@ impl State {
 
     /// For data that has been a mirror. A quick fail-back is over before the next declaration could notice that.
     pub(super) fn end_disputes(&mut self, target: &Scope) {
-        for (cell, mut holder) in Vec::from_iter(self.holders().filter(|_| self.version >= EMBARGO_VERSION)) {
+        for (cell, mut holder) in Vec::from_iter(self.holders().filter(|_| self.rules.mirrors_end_disputes()))
+        {
             let ended = holder.disputes.iter_mut().filter_map(|(_, it)| it.take_if(|it| target.contains(it)));
             if ended.count() > 0 {
                 self.record_holder(&cell, Some(&holder));
@@ -153,7 +153,8 @@ impl State {
 
     /// Whether all replicas have just restarted, or a mirror's cell has not been heard since they did.
     pub(super) fn is_restart_unsettled(&self) -> bool {
-        let counts = |cell: &str| self.version < EMBARGO_VERSION || self.cell_map.cell(cell).is_some();
+        let counts =
+            |cell: &str| !self.rules.awaits_only_listed_cells() || self.cell_map.cell(cell).is_some();
         self.recent_restart().is_some()
             || self.holders().any(|(cell, it)| it.is_awaited && !it.shared.is_empty() && counts(&cell))
     }

@@ -14,7 +14,6 @@ use crate::names::path::Path;
 use crate::names::principal::Principal;
 use crate::names::scope::Scope;
 use crate::state::State;
-use crate::version::LAPSE_VERSION;
 
 const RECORDS: &str = "/ls/ended/";
 /// Beyond this, the record with the lowest revision is dropped.
@@ -95,7 +94,7 @@ impl State {
 
     /// Replaces the records of the same source that overlap the mirror.
     pub(super) fn record_end(&mut self, mirror: Mirror, end: End) {
-        if self.version < LAPSE_VERSION {
+        if !self.rules.records_holders() {
             return;
         }
         // Each cell keeps its own registry, so the promotion of a copy takes nothing over.

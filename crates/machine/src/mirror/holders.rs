@@ -14,7 +14,6 @@ use crate::planted::{self, Bug};
 use crate::results::outcome::Refusal;
 use crate::state::State;
 use crate::tree::event::Event;
-use crate::version::LAPSE_VERSION;
 
 const RECORDS: &str = "/ls/holders/";
 /// More than a cell can have of mirrors, ended mirrors and mounts together.
@@ -85,7 +84,7 @@ impl State {
             is_awaited: is_unproven && before.as_ref().is_some_and(|it| it.is_awaited),
             disputes,
         });
-        if self.version < LAPSE_VERSION || holder == before {
+        if !self.rules.records_holders() || holder == before {
             return Ok(None);
         }
         self.permit_declaring(principal, holdings, before.as_ref())?;
@@ -270,7 +269,7 @@ impl State {
 
     /// Takes over the holders of a later state, if the rules of this one have any.
     pub(crate) fn keep_later_holders(&mut self, later: &[(String, Holder)]) {
-        if self.version >= LAPSE_VERSION {
+        if self.rules.records_holders() {
             later.iter().for_each(|(cell, holder)| self.record_holder(cell, Some(holder)));
         }
     }

@@ -11,7 +11,6 @@ use super::item::append;
 use crate::cells::mirrors::Mirror;
 use crate::names::path::Path;
 use crate::state::State;
-use crate::version::LAPSE_VERSION;
 
 const RECORDS: &str = "/ls/mirrors/";
 
@@ -54,7 +53,7 @@ impl State {
     /// Records a mirror. Its pieces were meant for the previous record, and are dropped.
     pub(super) fn save_mirror(&mut self, mut mirror: Mirror) {
         let is_confirmed = self.mirror(mirror.id).is_none_or(|before| before.current_ms != mirror.current_ms);
-        if is_confirmed && self.version >= LAPSE_VERSION {
+        if is_confirmed && self.rules.switches_mirrors() {
             mirror.confirmed_ms = self.time_ms;
         }
         let (mut encoded, rest) =

@@ -15,7 +15,6 @@ use crate::results::outcome::Refusal;
 use crate::state::State;
 use crate::tree::node::{Kind, Node};
 use crate::tree::quota::{KEY_BYTES, NODE_BYTES};
-use crate::version::LAPSE_VERSION;
 
 /// The memory that an item takes until its step is over, without its name and value.
 const PASSING_BYTES: u64 = 128;
@@ -227,7 +226,8 @@ impl State {
         encoded: &[u8],
         purpose: Purpose,
     ) -> Result<u64, Refusal> {
-        let (known, copies) = (difference.items.len(), if self.version < LAPSE_VERSION { 2 } else { 1 });
+        let (known, copies) =
+            (difference.items.len(), if self.rules.limits_steps_by_memory() { 1 } else { 2 });
         difference.add_items(encoded)?;
         let stored = if matches!(target, Scope::Tree(_)) { NODE_BYTES } else { KEY_BYTES };
         let memory_of = |item: &mut Item| {

@@ -15,7 +15,6 @@ use crate::keyspace::MAX_LARGE_CALL_BYTES;
 use crate::results::outcome::Refusal;
 use crate::results::rejection::Rejection;
 use crate::state::State;
-use crate::version::LAPSE_VERSION;
 
 /// The size of a piece as the leader sends it.
 pub(super) const PIECE_BYTES: usize = MAX_CONTENTS_BYTES;
@@ -30,7 +29,7 @@ impl State {
         }
         if let Some(before) = index.checked_sub(1) {
             let previous = self.piece(id, before).ok_or(Rejection::MirrorOvertaken)?;
-            if self.version >= LAPSE_VERSION {
+            if self.rules.limits_steps_by_memory() {
                 let (whole, begun) = previous.split_at(whole_bytes(&previous, before == 0)?);
                 if begun.len() + bytes.len() > MAX_PIECE_BYTES {
                     return Err(Rejection::MirrorOvertaken);

@@ -13,7 +13,6 @@ use crate::results::outcome::{QuotaKind, Refusal};
 use crate::results::rejection::Rejection;
 use crate::state::State;
 use crate::tree::event::Event;
-use crate::version::LAPSE_VERSION;
 
 const MAX_TROUBLE_BYTES: usize = 1024;
 
@@ -52,7 +51,7 @@ impl State {
 
     /// From cell version 6 on, only memory limits a step, and the leader checks that.
     pub(super) fn check_step_size(&self, items: u64, bytes: u64) -> Result<(), Refusal> {
-        if self.version < LAPSE_VERSION { check_size(items, bytes) } else { Ok(()) }
+        if self.rules.limits_steps_by_memory() { Ok(()) } else { check_size(items, bytes) }
     }
 
     /// Refuses a step that closes a cycle, exposes protected nodes, or does not fit. The leader asks before it puts a
@@ -60,7 +59,7 @@ impl State {
     pub fn check_mirror_step(&self, mirror: &Mirror, difference: &Difference) -> Result<(), Refusal> {
         let Difference { items, upstream, .. } = difference;
         self.check_step_size(items.len() as u64, 0)?;
-        if self.version < LAPSE_VERSION && items.iter().any(Item::has_ttl) {
+        if !self.rules.mirrors_leases() && items.iter().any(Item::has_ttl) {
             return Err(malformed());
         }
         self.check_upstream(&mirror.target, upstream)?;
@@ -116,12 +115,11 @@ impl State {
         (keys, bytes): (u64, u64),
         replaced: impl Iterator<Item = u64>,
     ) -> Result<(), Refusal> {
-        let (freed_keys, freed_bytes) = match self.version {
-            LAPSE_VERSION.. => replaced
-                .fold((0, self.keyspace.store().history_bytes()), |(keys, sum), bytes| {
-                    (keys + 1, sum + bytes)
-                }),
-            _ => (0, 0),
+        let (freed_keys, freed_bytes) = match self.rules.limits_steps_by_memory() {
+            true => replaced.fold((0, self.keyspace.store().history_bytes()), |(keys, sum), bytes| {
+                (keys + 1, sum + bytes)
+            }),
+            false => (0, 0),
         };
         let each = Version { key: prefix.clone(), ..Version::default() }.bytes();
         let would_be = self.keyspace.bytes() - freed_bytes + keys * each + bytes;

@@ -533,7 +533,7 @@ fn a_restored_mirror_takes_no_step_until_it_is_resumed() {
     assert_refused(&mut pair.west, step.clone(), OVERTAKEN);
     pair.act(Action::Resume).unwrap();
     pair.west.run(step.into()).unwrap();
-    pair.west.state.version = 5;
+    pair.west.state.rules = crate::rules::Rules::of(5);
     assert!(
         pair.act(Action::Pause).is_err() && !pair.mirror().is_stopped,
         "replicas of version 5 do not know it"

@@ -31,16 +31,13 @@ use crate::results::outcome::Refusal;
 use crate::state::State;
 use crate::tree::node::Node;
 
-/// From this version of the cell on, refusals of commands reveal nothing that is hidden.
-const HIDDEN_SINCE: u32 = 2;
-
 /// What a principal may do with a state, and see of it.
 #[derive(Clone, Copy, Debug)]
 pub struct Permissions<'a> {
     state: &'a State,
     principal: &'a Principal,
-    /// Whether the newest rules apply. For reads, they always do. For commands, the cell must have the version
-    /// [`HIDDEN_SINCE`], because all replicas must reach the same outcome.
+    /// Whether the newest rules apply. For reads, they always do. For commands, the cell must have the rule
+    /// `hides_nodes_in_refusals`, because all replicas must reach the same outcome.
     newest: bool,
 }
 
@@ -69,7 +66,7 @@ impl State {
     /// Whether a principal has a right on a node with these ACLs. An ACL whose file is missing allows nobody.
     pub fn may(&self, principal: &Principal, acl: &AclNames, right: Right) -> bool {
         let name = acl.of(right);
-        name.is_empty() || self.tree.acls.allows(principal, name, self.version())
+        name.is_empty() || self.tree.acls.allows(principal, name, self.rules)
     }
 
     /// Whether an ACL allows any principal at all.
@@ -90,7 +87,7 @@ impl State {
     /// What a principal may do with this state by a command. All replicas of the cell must decide this in the
     /// same way.
     pub(crate) fn permissions_of_command<'a>(&'a self, principal: &'a Principal) -> Permissions<'a> {
-        Permissions { state: self, principal, newest: self.version() >= HIDDEN_SINCE }
+        Permissions { state: self, principal, newest: self.rules.hides_nodes_in_refusals() }
     }
 }
 

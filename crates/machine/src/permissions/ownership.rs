@@ -12,7 +12,6 @@ use crate::results::outcome::Refusal;
 use crate::results::rejection::Rejection;
 use crate::state::State;
 use crate::tree::node::Kind;
-use crate::version::LAPSE_VERSION;
 
 /// Why a cell with a [fence](State::is_fenced) refuses a change.
 pub const FENCED: &str = "this cell was restored or rolled back, and is read-only until it knows that no other cell has taken over its data; if this \
@@ -63,7 +62,7 @@ pub fn check_owned(state: &State, path: &Path, extent: Extent) -> Result<(), Rej
              `bramah mount add` or `remove` in the cell {}",
             mount.path.abridged(),
             // Sessions store refusals, so all replicas must word them alike.
-            if state.version >= LAPSE_VERSION {
+            if state.rules.enforces_fence() {
                 "run `bramah cell resume` in the restored cell, or "
             } else {
                 ""

@@ -41,7 +41,7 @@ fn delete_tree(text: &str) -> Command {
 /// A cell of the newest version in which `ann` and `ben` are in the ACLs of their names.
 fn cell() -> Cell {
     let mut cell = Cell::with(&["/acl"]);
-    cell.run(Command::RaiseVersion(RaiseVersion { to: crate::version::NEWEST_VERSION })).unwrap();
+    cell.run(Command::RaiseVersion(RaiseVersion { to: crate::rules::NEWEST_VERSION })).unwrap();
     cell.run(set("/acl/ann", "ann")).unwrap();
     cell.run(set("/acl/ben", "ben")).unwrap();
     cell

@@ -13,7 +13,6 @@ use crate::sessions::idempotency::Keys;
 use crate::sessions::session::Identity;
 use crate::state::State;
 use crate::state::counts::{CHANGES_PER_MS, COUNT_GAP};
-use crate::version::HISTORY_VERSION;
 
 /// Ten years. A state that seems older comes from a machine with a wrong clock.
 const MAX_LOST_MS: u64 = 10 * 365 * 24 * 3_600_000;
@@ -76,7 +75,7 @@ impl State {
         // The ends of the sessions have counted, too.
         let count = count.max(self.next_free_count());
         // Older rules allow an import only at the first revision.
-        let moves = self.version >= HISTORY_VERSION || self.keyspace.store.revision > 1;
+        let moves = self.rules.has_history() || self.keyspace.store.revision > 1;
         let continued = self.keyspace.begin_new_cell(moves.then_some(count as i64), random, self.time_ms);
         continued.map_err(|error| Refusal::invalid(error.to_string()))?;
         self.count_keyspace();
@@ -89,7 +88,7 @@ impl State {
         self.locks.tickets = count;
         self.continue_tree_at(&Path::root(), count);
         // Under older rules, the first leader names the history when it raises the version.
-        if self.version >= HISTORY_VERSION {
+        if self.rules.has_history() {
             self.history = History { id: random, began_empty: false };
         }
         Ok(())
@@ -185,7 +184,7 @@ mod tests {
     fn a_successor_of_a_cell_that_knew_others_is_fenced() {
         let restored = |name: &str, version| {
             let mut cell = Cell::newest();
-            cell.state.version = version;
+            cell.state.rules = crate::rules::Rules::of(version);
             let text = "self east 0\ncell west 9 w:1\n".into();
             crate::command::map_change::WriteMap { text, if_generation: Some(0) }
                 .apply(&mut cell.state, &mut vec![])

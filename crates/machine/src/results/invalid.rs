@@ -15,7 +15,7 @@ use crate::limits::{
 use crate::names::id::HandleId;
 use crate::names::path::{MAX_COMPONENT_BYTES, Path};
 use crate::results::stat::NodeKind;
-use crate::version::CACHING_VERSION;
+use crate::rules::CACHING_VERSION;
 
 /// Why a command is invalid. The order of variants and fields is part of the durable format
 /// (docs/formats.md). Under the rules of version 1, the state keeps the texts themselves, so the texts of the

@@ -9,6 +9,7 @@ use crate::names::principal::Principal;
 use crate::results::invalid::Invalid;
 use crate::results::outcome::Refusal;
 use crate::results::response::Response;
+use crate::rules::Rules;
 use crate::sessions::kept::bytes_of;
 use crate::sessions::shares::{SharedLimit, Shares};
 
@@ -101,7 +102,7 @@ impl Keys {
         key: &[u8],
         owner: &Principal,
         now_ms: u64,
-        version: u32,
+        rules: Rules,
     ) -> Result<Option<Response>, Refusal> {
         if key.is_empty() || key.len() > MAX_KEY_BYTES {
             return Err(Refusal::Invalid(Invalid::KeyLength(key.len() as u64)));
@@ -111,9 +112,9 @@ impl Keys {
             Some(_) => self.forget(key),
             None => {}
         }
-        let has_room = match version {
-            1 => self.kept.len() < self.most,
-            _ => self.room.admits(self.owners.of(owner), self.owners.all()),
+        let has_room = match rules.limits_answers_by_bytes() {
+            false => self.kept.len() < self.most,
+            true => self.room.admits(self.owners.of(owner), self.owners.all()),
         };
         if has_room { Ok(None) } else { Err(self.too_many(now_ms)) }
     }
@@ -315,14 +316,14 @@ mod tests {
         let answer: Response = Ok(crate::results::reply::Reply::DONE);
         // As if nobody in particular had filled it.
         keys.owners.add(&nobody, MAX_KEYS_BYTES);
-        assert!(matches!(keys.admit(b"key", &nobody, 0, 2), Err(Refusal::TooManyKeys { .. })));
+        assert!(matches!(keys.admit(b"key", &nobody, 0, Rules::of(2)), Err(Refusal::TooManyKeys { .. })));
         let mut admitted = 0_u64;
-        while keys.admit(&admitted.to_le_bytes(), &ann, 0, 2).is_ok() {
+        while keys.admit(&admitted.to_le_bytes(), &ann, 0, Rules::of(2)).is_ok() {
             keys.keep_answer(admitted.to_le_bytes().into(), ann.clone(), 0, answer.clone());
             admitted += 1;
         }
         assert_eq!(admitted, 256);
-        assert_eq!(keys.admit(b"key", &bob, 0, 2), Ok(None));
+        assert_eq!(keys.admit(b"key", &bob, 0, Rules::of(2)), Ok(None));
     }
 
     /// Whose a key is goes with the snapshot, and its room is free again when it expires.

@@ -13,6 +13,7 @@ use crate::results::invalid::Invalid;
 use crate::results::outcome::{Answer, Refusal};
 use crate::results::reply::Reply;
 use crate::results::response::Response;
+use crate::rules::Rules;
 use crate::sessions::answers::Answers;
 use crate::sessions::kept::bytes_of;
 use crate::sessions::shares::{DynamicLimit, SharedLimit, Shares};
@@ -45,14 +46,14 @@ const ANSWER_LIMIT: DynamicLimit = DynamicLimit { most: MAX_KEPT_BYTES, share: K
 
 /// Maximum number of sessions in a cell of this version.
 pub const fn max_sessions(version: u32) -> usize {
-    if version < 4 { MAX_SESSIONS } else { 500_000 }
+    if Rules::of(version).allows_many_sessions() { 500_000 } else { MAX_SESSIONS }
 }
 
 /// From version 2 on, this includes a reserve for principals with few sessions, for when others have opened as many as
 /// possible.
-pub(crate) fn session_limit(version: u32) -> SharedLimit {
-    let most = max_sessions(version) as u64;
-    SharedLimit { most, share: SESSIONS_SHARE, reserve: if version < 2 { 0 } else { most / 10 } }
+pub(crate) fn session_limit(rules: Rules) -> SharedLimit {
+    let most = max_sessions(rules.version()) as u64;
+    SharedLimit { most, share: SESSIONS_SHARE, reserve: if rules.reserves_shares() { most / 10 } else { 0 } }
 }
 
 /// Identifies the sender of a command, and the command among those of that sender.
@@ -190,9 +191,9 @@ pub(crate) struct Sessions {
 
 impl Sessions {
     /// Opens a session and returns its id.
-    pub(crate) fn open(&mut self, session: Session, version: u32) -> Result<SessionId, Refusal> {
+    pub(crate) fn open(&mut self, session: Session, rules: Rules) -> Result<SessionId, Refusal> {
         let (own, all) = (self.openers.of(&session.principal), self.sessions.len() as u64);
-        if !session_limit(version).admits(own, all) {
+        if !session_limit(rules).admits(own, all) {
             return Err(Refusal::TooManySessions { sessions: all });
         }
         self.opened += 1;
@@ -233,7 +234,7 @@ impl Sessions {
         id: SessionId,
         number: u64,
         confirmed: u64,
-        version: u32,
+        rules: Rules,
     ) -> Result<Option<Response>, Refusal> {
         let mut session = self.sessions.get(&id).ok_or(Refusal::SessionExpired { session: id })?;
         if number == 0 {
@@ -243,7 +244,7 @@ impl Sessions {
             self.confirm(id, confirmed)?;
             session = &self.sessions[&id];
         }
-        self.look_up(id, session, number, version)
+        self.look_up(id, session, number, rules)
     }
 
     /// Removes the answers to all commands up to this number, which the client has received.
@@ -266,7 +267,7 @@ impl Sessions {
         id: SessionId,
         session: &Session,
         number: u64,
-        version: u32,
+        rules: Rules,
     ) -> Result<Option<Response>, Refusal> {
         let confirmed = session.confirmed;
         if number <= confirmed {
@@ -278,11 +279,11 @@ impl Sessions {
         {
             return Ok(Some(outcome.clone()));
         }
-        let bounded = version < 2 || ANSWER_LIMIT.admits(session.kept_bytes, self.bytes);
+        let bounded = !rules.limits_answers_by_bytes() || ANSWER_LIMIT.admits(session.kept_bytes, self.bytes);
         if session.kept >= MAX_KEPT_PER_SESSION || number - confirmed > MAX_NUMBERS_AHEAD || !bounded {
             return Err(Refusal::TooManyUnconfirmed { session: id, number, confirmed });
         }
-        if version < 2 && self.parts >= MAX_KEPT_ANSWERS {
+        if !rules.limits_answers_by_bytes() && self.parts >= MAX_KEPT_ANSWERS {
             return Err(Refusal::TooManyAnswers { kept: self.parts as u64 });
         }
         Ok(None)
@@ -489,7 +490,7 @@ mod tests {
     #[test]
     fn bounds_the_answers_kept_for_all_sessions() {
         let mut sessions = Sessions::default();
-        let id = sessions.open(Session { lease_ms: 12_000, ..Session::default() }, 1).unwrap();
+        let id = sessions.open(Session { lease_ms: 12_000, ..Session::default() }, Rules::of(1)).unwrap();
         let other = SessionId(id.0 + 1);
         let answer: Response = Err(Refusal::NotFound { path: Path::root() }.into());
         (0..MAX_KEPT_ANSWERS as u64)
@@ -498,9 +499,9 @@ mod tests {
         sessions.bytes = MAX_KEPT_ANSWERS as u64 * bytes_of(&answer);
         let refusal = Refusal::TooManyAnswers { kept: MAX_KEPT_ANSWERS as u64 };
         assert!(refusal.is_overload());
-        assert_eq!(sessions.admit(id, 1, 0, 1), Err(refusal));
+        assert_eq!(sessions.admit(id, 1, 0, Rules::of(1)), Err(refusal));
         sessions.forget_answers(other, 0);
-        assert_eq!(sessions.admit(id, 1, 0, 1), Ok(None));
+        assert_eq!(sessions.admit(id, 1, 0, Rules::of(1)), Ok(None));
     }
 
     /// A transaction's answer takes the room of its operations' answers, and gives it back.
@@ -565,7 +566,7 @@ mod tests {
     fn bounds_the_sessions() {
         let mut cell = Cell::new();
         for _ in 0..MAX_SESSIONS {
-            cell.state.sessions.open(Session::default(), 1).unwrap();
+            cell.state.sessions.open(Session::default(), Rules::of(1)).unwrap();
         }
         let refusal = Refusal::TooManySessions { sessions: MAX_SESSIONS as u64 };
         assert_eq!(cell.apply(key("k"), open_session(12_000)), Err(refusal));
@@ -577,7 +578,7 @@ mod tests {
     /// As many answers as are let in for a session that confirms nothing.
     fn fill(sessions: &mut Sessions, id: SessionId, answer: &Response) -> u64 {
         let admitted = (1..).take_while(|number| {
-            let admitted = sessions.admit(id, *number, 0, 2).is_ok();
+            let admitted = sessions.admit(id, *number, 0, Rules::of(2)).is_ok();
             if admitted {
                 sessions.keep_answer(id, *number, answer.clone());
             }
@@ -590,21 +591,21 @@ mod tests {
     #[test]
     fn bounds_the_bytes_kept_for_a_session() {
         let mut sessions = Sessions::default();
-        let id = sessions.open(Session::default(), 2).unwrap();
+        let id = sessions.open(Session::default(), Rules::of(2)).unwrap();
         let longest =
             plain(Ok(Answer::Txn { held: true, answers: vec![Answer::Done; crate::limits::MAX_TXN_PARTS] }));
         let kept = fill(&mut sessions, id, &longest);
         assert!((3_700..u64::from(MAX_KEPT_PER_SESSION)).contains(&kept), "{kept}");
         let refusal = Refusal::TooManyUnconfirmed { session: id, number: kept + 1, confirmed: 0 };
-        assert_eq!(sessions.admit(id, kept + 1, 0, 2), Err(refusal));
-        assert_eq!(sessions.admit(id, kept + 1, 1, 2), Ok(None));
+        assert_eq!(sessions.admit(id, kept + 1, 0, Rules::of(2)), Err(refusal));
+        assert_eq!(sessions.admit(id, kept + 1, 1, Rules::of(2)), Ok(None));
     }
 
     /// Guarantee S-6: whatever other sessions keep, each has its share.
     #[test]
     fn one_session_s_answers_never_use_up_another_s_room() {
         let mut sessions = Sessions::default();
-        let id = sessions.open(Session::default(), 2).unwrap();
+        let id = sessions.open(Session::default(), Rules::of(2)).unwrap();
         sessions.bytes = MAX_KEPT_BYTES;
         assert_eq!(fill(&mut sessions, id, &Ok(Reply::DONE)), 32);
     }
@@ -618,13 +619,13 @@ mod tests {
             sessions.open(Session { principal, ..Session::default() }, version)
         };
         for _ in 0..MAX_SESSIONS {
-            open("", 2).unwrap();
+            open("", Rules::of(2)).unwrap();
         }
-        assert!(open("", 2).is_err() && open("ann", 1).is_err());
+        assert!(open("", Rules::of(2)).is_err() && open("ann", Rules::of(1)).is_err());
         for _ in 0..SESSIONS_SHARE {
-            open("ann", 2).unwrap();
+            open("ann", Rules::of(2)).unwrap();
         }
-        assert!(open("ann", 2).is_err() && open("bob", 2).is_ok());
-        assert!(open("", 3).is_err() && open("", 4).is_ok());
+        assert!(open("ann", Rules::of(2)).is_err() && open("bob", Rules::of(2)).is_ok());
+        assert!(open("", Rules::of(3)).is_err() && open("", Rules::of(4)).is_ok());
     }
 }

@@ -4,7 +4,6 @@
 
 use super::State;
 use crate::tree::quota::Claim;
-use crate::version::LAPSE_VERSION;
 
 /// This much is part of the memory that a replica reserves beside its data.
 const FREE_BYTES: u64 = 48 << 20;
@@ -20,7 +19,7 @@ impl State {
         let answers = self.sessions.bytes + self.keys.owners.all() + self.nonces.owners.all();
         let bytes = entries * ENTRY_BYTES + self.sessions.names + answers;
         self.tree.quotas.bookkeeping =
-            if self.version < LAPSE_VERSION { 0 } else { bytes.saturating_sub(FREE_BYTES) };
+            if self.rules.counts_bookkeeping() { bytes.saturating_sub(FREE_BYTES) } else { 0 };
     }
 
     /// Whether each owner gets only its guaranteed share of sessions, handles and kept answers.

@@ -6,7 +6,7 @@ use crate::names::path::Path;
 use crate::names::scope::Scope;
 use crate::planted::{self, Bug};
 use crate::results::notice::{Cause, Embargo, Notice};
-use crate::version::EMBARGO_VERSION;
+use crate::rules::Rules;
 
 /// A longer delay of a new history holds only for etcd's locks, because that of the tree cannot be shortened afterwards.
 pub(super) const MAX_TREE_DELAY_MS: u64 = 600_000;
@@ -37,14 +37,14 @@ impl State {
     #[doc(hidden)]
     pub fn delay_all_locks(&mut self, delay_ms: Option<u64>, now_ms: u64) {
         if delay_ms != Some(0) {
-            self.version = self.version.max(2);
+            self.rules = self.rules.raised_to(Rules::of(2));
         }
         // A state without a time would get the wall clock's with its first entry, which would end the delay.
-        if self.time_ms == 0 && self.version >= 2 {
+        if self.time_ms == 0 && self.rules.delays_outlive_nodes() {
             self.time_ms = now_ms;
         }
         let delay_ms = if planted::is(Bug::RestoredLocksFree) { Some(0) } else { delay_ms };
-        if self.version < EMBARGO_VERSION {
+        if !self.rules.stores_embargoes() {
             return self.delay_all_locks_in_version_6(delay_ms);
         }
         self.embargoes.lift(|_| true);

@@ -9,7 +9,6 @@ use super::State;
 use crate::names::path::Path;
 use crate::planted::{self, Bug};
 use crate::results::outcome::Refusal;
-use crate::version::LAPSE_VERSION;
 
 /// The fence is this [internal](Path::is_internal) file.
 const FENCE: &str = "/ls/fence";
@@ -52,7 +51,7 @@ impl State {
 
     /// Whether the cell refuses to change data that another cell could own.
     pub fn is_fenced(&self) -> bool {
-        self.has_fence() && self.version >= LAPSE_VERSION
+        self.has_fence() && self.rules.enforces_fence()
     }
 
     /// A restored cell that has already served under older rules must not stop serving because it is upgraded.

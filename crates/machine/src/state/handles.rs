@@ -78,7 +78,7 @@ impl State {
         }
         self.check_room_for_names(session)?;
         let all = self.handle_count() as u64;
-        let own = if self.version < 2 { u64::MAX } else { mine };
+        let own = if self.rules.reserves_shares() { mine } else { u64::MAX };
         if !HANDLE_LIMIT.admits(own, all)
             || (self.is_crowded() && mine >= crate::sessions::handle::HANDLES_SHARE)
         {
@@ -93,7 +93,7 @@ impl State {
         if self.is_overcrowded() {
             return Err(Refusal::TooManyHandles { handles: self.handle_count() as u64, whose: None });
         }
-        if self.version < 2 || NAME_LIMIT.admits(found.names, self.sessions.names) {
+        if !self.rules.limits_names_of_handles() || NAME_LIMIT.admits(found.names, self.sessions.names) {
             return Ok(());
         }
         Err(Refusal::TooManyHandles { handles: found.handles, whose: Some(session) })
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(apply(&mut cell, other, open_node("/d", None)), Err(refusal));
         apply(&mut cell, mine, close(vec![HandleId(10)])).unwrap();
         apply(&mut cell, other, open_node("/d", None)).unwrap();
-        cell.state.version = 2;
+        cell.state.rules = crate::rules::Rules::of(2);
         assert!(apply(&mut cell, mine, open_node("/d", None)).is_err());
         apply(&mut cell, other, open_node("/d", None)).expect("a few are there for each");
     }

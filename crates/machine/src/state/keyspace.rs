@@ -4,8 +4,8 @@ use super::State;
 use super::moving::in_charge;
 use crate::keyspace::link::InCharge;
 use crate::keyspace::{
-    ACL, Access, Call, DEFAULT_QUOTA_BYTES, Effects, Error, ImportStep, Keyspace, Operation, SINCE_VERSION,
-    Sharing, Surroundings, Token,
+    ACL, Access, Call, DEFAULT_QUOTA_BYTES, Effects, Error, ImportStep, Keyspace, Operation, Sharing,
+    Surroundings, Token,
 };
 use crate::names::path::Path;
 use crate::names::principal::Principal;
@@ -107,7 +107,7 @@ impl State {
     }
 
     fn acls_open_keyspace(&self, principal: &Principal) -> bool {
-        !self.uses_acls() || self.tree.acls.allows(principal, ACL, self.version)
+        !self.uses_acls() || self.tree.acls.allows(principal, ACL, self.rules)
     }
 
     /// Except for a renewal, the reply says only that the call has arrived. Its result goes into the effects.
@@ -118,7 +118,7 @@ impl State {
         is_revoked: bool,
         effects: &mut Effects,
     ) -> Result<Reply, Refusal> {
-        if self.version < SINCE_VERSION {
+        if !self.rules.has_keyspace() {
             return Err(Refusal::invalid("the cell has no keyspace before version 3; upgrade all replicas"));
         }
         // The room may have changed since the last call.
@@ -129,7 +129,7 @@ impl State {
             is_revoked,
             acls_allow: self.acls_open_keyspace(principal),
             sharing: Sharing {
-                version: self.version,
+                rules: self.rules,
                 mirrors: &self.mirrors,
                 is_fenced: self.is_fenced(),
                 embargoes: &self.embargoes,

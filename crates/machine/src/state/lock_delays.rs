@@ -14,7 +14,6 @@ use crate::sessions::handle::Place;
 use crate::sessions::lock::{HandleKey, Lock};
 use crate::sessions::lock_delay::MAX_ORPHANED_DELAYS;
 use crate::tree::event::Event;
-use crate::version::LAPSE_VERSION;
 
 /// How many ended lock-delays of deleted nodes are forgotten with each command.
 const CLEARED_PER_COMMAND: usize = 16;
@@ -87,7 +86,7 @@ impl State {
 
     /// The holders of a lock that would not know if the present command took it from them.
     pub(crate) fn unaware_holders<'a>(&self, lock: &'a Lock) -> impl Iterator<Item = HandleKey> + use<'a> {
-        let (counts, acting) = (self.version >= LAPSE_VERSION, self.acting);
+        let (counts, acting) = (self.rules.awaits_former_holders(), self.acting);
         lock.holders.keys().copied().filter(move |who| counts && Some(who.0) != acting)
     }
 
@@ -96,7 +95,7 @@ impl State {
     pub(crate) fn await_confirmation(&mut self, who: HandleKey) {
         let Some(handle) = self.handles.table.get(&who) else { return };
         let Place::Holding { generation } = handle.place else { return };
-        if self.version < LAPSE_VERSION || planted::is(Bug::LossUnconfirmed) {
+        if !self.rules.awaits_former_holders() || planted::is(Bug::LossUnconfirmed) {
             return;
         }
         let (path, delay_ms) = (handle.path.clone(), handle.lock_delay_ms);
@@ -131,15 +130,15 @@ impl State {
         nodes_to_delete: impl Iterator<Item = &'a Path>,
     ) -> Result<(), Refusal> {
         let orphaned = self.locks.orphaned_delays.by_path.len();
-        if self.version < 2 || orphaned + self.lock_count() <= MAX_ORPHANED_DELAYS {
+        if !self.rules.delays_outlive_nodes() || orphaned + self.lock_count() <= MAX_ORPHANED_DELAYS {
             return Ok(());
         }
         let leaves_delay = |lock: &&Lock| lock.free_at_ms != 0 || self.unaware_holders(lock).next().is_some();
         let mut leaving = nodes_to_delete.filter_map(|path| self.lock(path)).filter(leaves_delay);
         let Some(lock) = leaving.next() else { return Ok(()) };
-        let (added, holders) = match self.version {
-            LAPSE_VERSION.. => (1 + leaving.count(), lock.holders.len() as u64),
-            _ => (self.locks.delays.len(), 0),
+        let (added, holders) = match self.rules.awaits_former_holders() {
+            true => (1 + leaving.count(), lock.holders.len() as u64),
+            false => (self.locks.delays.len(), 0),
         };
         if orphaned + added <= MAX_ORPHANED_DELAYS {
             return Ok(());
@@ -209,9 +208,9 @@ mod tests {
         for number in 0..MAX_ORPHANED_DELAYS - 1 {
             cell.state.locks.orphaned_delays.insert(path(&format!("/{number}")), u64::MAX);
         }
-        cell.state.version = 5;
+        cell.state.rules = crate::rules::Rules::of(5);
         assert!(cell.state.check_delays([path("/m")].iter()).is_err(), "older rules count all lock-delays");
-        cell.state.version = 6;
+        cell.state.rules = crate::rules::Rules::of(6);
         cell.run(delete("/m")).unwrap();
         cell.run(create_directory("/free")).unwrap();
         assert!(matches!(cell.refused(delete("/l")), Refusal::LockHeld { holders: 0, .. }));

@@ -244,7 +244,7 @@ impl State {
         unaware.into_iter().for_each(|who| self.await_confirmation(who));
         let Some(lock) = self.locks.remove(instance) else { return };
         self.locks.delays.remove(&(lock.free_at_ms, instance));
-        if self.version >= 2 && lock.free_at_ms > self.time_ms {
+        if self.rules.delays_outlive_nodes() && lock.free_at_ms > self.time_ms {
             self.locks.orphaned_delays.insert(lock.path.clone(), lock.free_at_ms);
         } else {
             self.locks.former_holders.forget(&lock.path);
@@ -267,7 +267,7 @@ impl State {
     /// Gives out the locks whose lock-delay is over. An ephemeral node that existed only for its lock-delay is deleted.
     pub(crate) fn end_lock_delays(&mut self, events: &mut Vec<Event>) {
         for _ in 0..DELAYS_ENDED_PER_COMMAND {
-            if self.version >= 2 && self.work_left == 0 {
+            if self.rules.limits_work_of_entries() && self.work_left == 0 {
                 return;
             }
             let Some(&(end, instance)) = self.locks.delays.get_min().filter(|(end, _)| *end <= self.time_ms)

@@ -42,6 +42,7 @@ use crate::names::path::Path;
 use crate::names::principal::Principal;
 use crate::results::outcome::Refusal;
 use crate::results::stat::{DirectoryEntry, FileContents, Stat};
+use crate::rules::{OLDEST_VERSION, Rules};
 use crate::sessions::declarations::Declarations;
 use crate::sessions::handle::Handles;
 use crate::sessions::idempotency::Keys;
@@ -51,7 +52,6 @@ use crate::tree::Tree;
 use crate::tree::event::{Change, Event};
 use crate::tree::node::{Kind, NewNode, Node};
 use crate::tree::quota::{Quota, Usage};
-use crate::version::{HISTORY_VERSION, LAPSE_VERSION, OLDEST_VERSION};
 
 /// How many nodes and handles the commands of one entry may go through before larger commands are refused, because all
 /// other commands wait for an entry.
@@ -80,8 +80,8 @@ pub struct State {
     pub(crate) time_ms: u64,
     /// The highest term of the applied entries.
     pub(crate) highest_term: u64,
-    /// The version of the rules that apply.
-    pub(crate) version: u32,
+    /// The rules of the cell version.
+    pub(crate) rules: Rules,
     pub(crate) history: History,
     pub(crate) timelines: Timelines,
     /// The learners that may take over from a dead voter.
@@ -138,7 +138,7 @@ impl State {
             declarations: Declarations::default(),
             time_ms: 0,
             highest_term: 0,
-            version: OLDEST_VERSION,
+            rules: Rules::of(OLDEST_VERSION),
             history: History::default(),
             timelines: Timelines::default(),
             spares: imbl::Vector::new(),
@@ -160,7 +160,7 @@ impl State {
     /// Refuses a command that goes through this many nodes or handles, if the earlier commands of its entry went
     /// through too many.
     pub(crate) fn check_work(&self, steps: usize) -> Result<(), Refusal> {
-        let full = self.version >= 2 && self.work_left == 0;
+        let full = self.rules.limits_work_of_entries() && self.work_left == 0;
         if full && steps > FEW_STEPS { Err(Refusal::EntryFull) } else { Ok(()) }
     }
 
@@ -202,7 +202,7 @@ impl State {
     /// The cell version. Commands have the same effect on all replicas that have the same version. It begins
     /// at [`OLDEST_VERSION`], and only [`RaiseVersion`](crate::RaiseVersion) raises it.
     pub fn version(&self) -> u32 {
-        self.version
+        self.rules.version()
     }
 
     /// The history that this state belongs to.
@@ -220,12 +220,12 @@ impl State {
     /// generation, and it moves it past all generations of earlier histories. Newer rules also keep the lock generations of
     /// deleted nodes, and give work queues a reserve.
     pub(crate) fn follow_root_generation(&mut self) {
-        let root = self.node(&Path::root()).filter(|_| self.version >= HISTORY_VERSION);
+        let root = self.node(&Path::root()).filter(|_| self.rules.has_history());
         self.tree.first_generation = root.map_or(1, |root| root.content_generation);
-        if self.version >= LAPSE_VERSION {
+        if self.rules.keeps_lock_generations() {
             self.tree.deleted_lock_generation.get_or_insert(0);
         }
-        self.tree.has_queue_reserve = self.version >= crate::version::QUEUE_RESERVE_VERSION;
+        self.tree.has_queue_reserve = self.rules.has_queue_reserve();
     }
 
     /// The number of nodes, including the root.

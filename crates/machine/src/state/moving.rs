@@ -13,7 +13,6 @@ use crate::keyspace::{Effects, Error, KeyRange, Operation, Sharing, Totals};
 use crate::names::path::Path;
 use crate::names::scope::Scope;
 use crate::results::outcome::Refusal;
-use crate::version::EMBARGO_VERSION;
 
 /// The link is this [internal](Path::is_internal) file.
 const LINK: &str = "/ls/etcd";
@@ -124,7 +123,7 @@ impl Move {
             state.etcd_link().filter(|link| link.turn == turn).ok_or_else(overtaken)?.as_ref().clone();
         let (current, is_copy) = (state.keyspace.store().revision(), link.phase.is_at_etcd());
         let (step, typed) = match step {
-            MoveStep::Because(cause, then) if state.version >= EMBARGO_VERSION => {
+            MoveStep::Because(cause, then) if state.rules.types_move_causes() => {
                 (then.with_text(String::new()), Some(cause))
             }
             step => (step, None),
@@ -139,7 +138,9 @@ impl Move {
                     // Clients may have renewed them until now, in etcd.
                     Phase::Leading => state.keyspace.leases.renew_all(state.time_ms),
                     // Nobody could renew them meanwhile.
-                    Phase::Alone if link.phase == Phase::Returning && state.version >= EMBARGO_VERSION => {
+                    Phase::Alone
+                        if link.phase == Phase::Returning && state.rules.renews_leases_on_return() =>
+                    {
                         state.keyspace.leases.renew_all(state.time_ms);
                     }
                     Phase::Following => link.lock_ttl = 0,
@@ -248,7 +249,7 @@ impl State {
         let (embargoes, is_fenced) = (&self.embargoes, self.is_fenced());
         self.keyspace.respect_other_cells(
             operation,
-            &Sharing { version: self.version, mirrors: &self.mirrors, is_fenced, embargoes },
+            &Sharing { rules: self.rules, mirrors: &self.mirrors, is_fenced, embargoes },
         )
     }
 
@@ -256,7 +257,7 @@ impl State {
     pub(crate) fn part_from_etcd(&mut self) {
         if let Some(link) = self.etcd_link().filter(|link| link.difference.is_none()) {
             let difference =
-                Some(MoveCause::YieldedKeys { is_copy: link.phase.is_at_etcd() }.in_version(self.version));
+                Some(MoveCause::YieldedKeys { is_copy: link.phase.is_at_etcd() }.in_version(self.version()));
             self.set_etcd_link(Some(Link { difference, ..Link::clone(link) }));
         }
     }
@@ -396,7 +397,7 @@ impl State {
         let store = &self.keyspace.store;
         self.keyspace.store.held_from =
             self.etcd_link().filter(has_standby).map(|link| link.reached).filter(|reached| {
-                self.version >= EMBARGO_VERSION
+                self.rules.holds_history_for_standby()
                     && *reached >= oldest_kept(store)
                     && store.history_bytes() <= super::room_for_history(self)
             });

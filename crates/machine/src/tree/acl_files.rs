@@ -9,6 +9,7 @@ use imbl::OrdMap;
 
 use crate::names::path::Path;
 use crate::names::principal::{ACL_DIRECTORY, EVERYBODY, Principal};
+use crate::rules::Rules;
 use crate::tree::acl_text::{for_each_name, lists_anybody, text_lines};
 use crate::tree::node::Kind;
 
@@ -65,10 +66,10 @@ impl AclFile {
         file
     }
 
-    fn has(&self, name: &str, version: u32) -> bool {
-        let reads_any_text = version >= 2;
+    fn has(&self, name: &str, rules: Rules) -> bool {
         self.has_line(name)
-            || (reads_any_text && self.more.binary_search_by(|more| (**more).cmp(name)).is_ok())
+            || (rules.reads_acl_files_as_text()
+                && self.more.binary_search_by(|more| (**more).cmp(name)).is_ok())
     }
 
     fn has_line(&self, line: &str) -> bool {
@@ -105,11 +106,10 @@ impl AclFiles {
     }
 
     /// Whether an ACL lists a principal. An ACL without a file allows nobody.
-    pub(crate) fn allows(&self, principal: &Principal, acl: &str, version: u32) -> bool {
+    pub(crate) fn allows(&self, principal: &Principal, acl: &str, rules: Rules) -> bool {
         let known = !principal.name().is_empty();
-        let allows = |file: &Arc<AclFile>| {
-            file.has(EVERYBODY, version) || (known && file.has(principal.name(), version))
-        };
+        let allows =
+            |file: &Arc<AclFile>| file.has(EVERYBODY, rules) || (known && file.has(principal.name(), rules));
         self.0.get(acl).is_some_and(allows)
     }
 

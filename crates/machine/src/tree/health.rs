@@ -67,9 +67,9 @@ mod tests {
         cell.state.tree.set_quota(path("/"), Quota { nodes: None, bytes: Some(1) }).unwrap();
         cell.refused(set("/other/web/a", failing));
         cell.refused(set("/services/web/a", r#"{"port":80,"metadata":{"more":"data"}}"#));
-        cell.state.version = 7;
+        cell.state.rules = crate::rules::Rules::of(7);
         cell.refused(set("/services/web/a", failing));
-        cell.state.version = 8;
+        cell.state.rules = crate::rules::Rules::of(8);
         cell.run(set("/services/web/a", failing)).unwrap();
     }
 }

@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn version_7_has_no_reserve() {
         let mut cell = queue_at_its_quota();
-        cell.state.version = 7;
+        cell.state.rules = crate::rules::Rules::of(7);
         cell.state.follow_root_generation();
         cell.refused(file("/q/claims/1", 0));
     }

@@ -16,7 +16,6 @@ use crate::state::State;
 use crate::tree::event::{Change, Event};
 use crate::tree::node::Node;
 use crate::tree::quota::{Claim, Usage};
-use crate::version::{ACCESS_VERSION, FLEET_VERSION, SHARING_VERSION};
 
 /// A call that goes through more keys than this takes long.
 const MANY_KEYS: usize = 2_000;
@@ -90,8 +89,7 @@ impl Limits for Rights<'_> {
 
     fn check_room(&self, bytes: u64, claim: Claim) -> Result<(), Refusal> {
         let (quotas, usage) = (&self.state.tree.quotas, |bytes| Usage { nodes: 0, bytes });
-        let claim =
-            if self.state.version >= SHARING_VERSION { claim } else { claim.min(Claim::Coordination) };
+        let claim = if self.state.rules.has_vital_writes() { claim } else { claim.min(Claim::Coordination) };
         quotas.check(&Path::internal(ROOT), Some(claim), usage(quotas.consul_bytes), usage(bytes))
     }
 
@@ -136,7 +134,7 @@ impl State {
             let new_services =
                 Vec::from_iter(directories.filter(|it| self.node(it).is_none() && Subject::of(it).is_some()));
             on_tree(self, edit.command())?;
-            if self.version >= SHARING_VERSION {
+            if self.rules.cleans_up_after_consul() {
                 new_services
                     .into_iter()
                     .for_each(|directory| self.open_consul().attach(directory, Default::default()));
@@ -145,7 +143,7 @@ impl State {
         let mut table = self.consul.take().unwrap_or_default();
         let result =
             operate(Arc::make_mut(&mut table), operation, Rights { state: self, principal }, changed);
-        if self.version >= SHARING_VERSION {
+        if self.rules.cleans_up_after_consul() {
             self.tree.quotas.consul_bytes = table.bytes();
             Arc::make_mut(&mut table).keys.reap_tombstones(|| self.tree.quotas.free_bytes());
         }
@@ -158,7 +156,7 @@ impl State {
             return Err(Error::Overtaken);
         }
         let is_wanted = |path| self.tree.directory_node(path).is_ok() && !is_abandoned(self, path);
-        if self.version >= SHARING_VERSION
+        if self.rules.cleans_up_after_consul()
             && files.iter().any(|file| file.new.is_none() && is_wanted(&file.path))
         {
             return Err(Error::Overtaken);
@@ -173,7 +171,7 @@ impl State {
 
     pub(crate) fn set_consul(&mut self, table: Arc<Table>) {
         self.tree.quotas.consul_bytes = table.bytes();
-        self.tree.quotas.has_catalog = self.version >= FLEET_VERSION;
+        self.tree.quotas.has_catalog = self.rules.counts_catalog();
         self.consul = Some(table);
     }
 
@@ -192,14 +190,14 @@ impl State {
         for event in events.iter().filter(|event| event.change.is_of_the_node()).filter(matters) {
             let place = health_writes.iter().position(|path| *path == event.path);
             let only_changes_health = place.map(|place| health_writes.swap_remove(place)).is_some();
-            Arc::make_mut(table).note(event, self.version, only_changes_health);
+            Arc::make_mut(table).note(event, self.rules, only_changes_health);
         }
         let changes_rights = |event: &Event| {
             event.changes_acls()
                 || (matches!(event.change, Change::Created { .. } | Change::Deleted)
                     && folder_of(&event.path).is_some())
         };
-        if self.version >= ACCESS_VERSION && events.iter().any(changes_rights) {
+        if self.rules.rights_raise_consul_indexes() && events.iter().any(changes_rights) {
             Arc::make_mut(table).raise_indexes(self.tree.revisions.newest);
         }
         self.tree.quotas.consul_bytes = table.bytes();
@@ -209,7 +207,7 @@ impl State {
     pub(crate) fn check_guarded_keys(&self, path: &Path) -> Result<(), Refusal> {
         let Some((table, folder)) = table(self).zip(folder_of(path)) else { return Ok(()) };
         let Ok(directory) = self.tree.directory_node(path) else { return Ok(()) };
-        if self.version < ACCESS_VERSION || !self.uses_acls() {
+        if !self.rules.protects_guarding_directories() || !self.uses_acls() {
             return Ok(());
         }
         let guards_keys = match path.parent().and_then(|parent| self.node(&parent)) {

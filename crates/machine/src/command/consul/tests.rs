@@ -246,9 +246,9 @@ fn a_stored_quota_below_consul_limits_no_key_and_a_new_one_is_refused() {
     };
     consul.call(Operation::Open).unwrap();
     consul.cell.run(create_directories("/consul/app")).unwrap();
-    consul.cell.state.version = 7;
+    consul.cell.state.rules = crate::rules::Rules::of(7);
     consul.cell.run(limit(Some(1))).unwrap();
-    consul.cell.state.version = 8;
+    consul.cell.state.rules = crate::rules::Rules::of(8);
     assert!(consul.does(Verb::Set, "app/key"));
     consul.cell.run(limit(None)).unwrap();
     assert!(consul.cell.refused(limit(Some(1))).to_string().contains("quota set --consul app/"));

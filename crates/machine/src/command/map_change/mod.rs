@@ -12,7 +12,6 @@ use crate::results::outcome::{Answer, Outcome, Refusal};
 use crate::state::State;
 use crate::tree::event::{Change, Event};
 use crate::tree::node::{Kind, NewNode, Node};
-use crate::version::HISTORY_VERSION;
 
 /// With this generation, a write is only checked. If it would succeed, its refusal is a mismatch.
 const DRY_RUN: u64 = u64::MAX;
@@ -27,7 +26,7 @@ pub(crate) struct WriteMap {
 
 impl WriteMap {
     pub(crate) fn apply(self, state: &mut State, events: &mut Vec<Event>) -> Outcome {
-        if state.version < HISTORY_VERSION || self.text.len() > MAX_CONTENTS_BYTES {
+        if !state.rules.has_map() || self.text.len() > MAX_CONTENTS_BYTES {
             return Err(Refusal::invalid("a map needs version 5 of the cell, and has at most 256 KiB"));
         }
         let current = state.map_generation();

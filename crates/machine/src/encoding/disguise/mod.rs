@@ -20,8 +20,8 @@ use crate::results::outcome::{Answer, Outcome, Refusal};
 use crate::results::rejection::Rejection;
 use crate::results::reply::{MirrorEnd, Opened, Renewal, Reply};
 use crate::results::response::Response;
+use crate::rules::HISTORY_VERSION;
 use crate::sessions::session::Identity;
-use crate::version::HISTORY_VERSION;
 
 // Commands travel as writes to internal names, or in the idempotency key of a command that only the leader sends.
 

@@ -14,9 +14,9 @@ use crate::keyspace::link::{Link, Phase};
 use crate::keyspace::move_cause::MoveCause;
 use crate::names::path::Path;
 use crate::results::notice::Embargo;
+use crate::rules::EMBARGO_VERSION;
 use crate::sessions::lock::HandleKey;
 use crate::state::{Roster, State};
-use crate::version::EMBARGO_VERSION;
 
 /// A new kind of state gets a variant at the end, because the order is part of the durable format.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -94,7 +94,7 @@ pub(super) fn read(
 
 /// Completes a state that has everything else.
 pub(super) fn restore(state: &mut State, additions: Vec<Addition>) -> Result<(), String> {
-    if state.version < EMBARGO_VERSION {
+    if state.version() < EMBARGO_VERSION {
         state.tree.quotas.is_limited_by_disk = state.capacity().is_some_and(disguise::is_capacity_of_disk);
         if state.etcd_link().is_some_and(|link| disguise::was_alone(link)) {
             add(state, Addition::StandbyEnded);

@@ -57,13 +57,13 @@ use crate::names::path::Path;
 use crate::names::principal::Principal;
 use crate::planted::{self, Bug};
 use crate::results::response::{Response, Stored};
+use crate::rules::{
+    CACHING_VERSION, EMBARGO_VERSION, HISTORY_VERSION, LAPSE_VERSION, NEWEST_VERSION, OLDEST_VERSION, Rules,
+};
 use crate::sessions::declarations::Declarations;
 use crate::sessions::idempotency::Keys;
 use crate::sessions::session::{SECRET_BYTES, Session};
 use crate::state::State;
-use crate::version::{
-    CACHING_VERSION, EMBARGO_VERSION, HISTORY_VERSION, LAPSE_VERSION, NEWEST_VERSION, OLDEST_VERSION,
-};
 
 const MAGIC: [u8; 8] = *b"bramahST";
 const VERSION: u32 = 3;
@@ -148,7 +148,7 @@ struct Counts {
 
 /// The data that only snapshots with newer rules have, apart from the owners of keys.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-struct Rules {
+struct RulesRecord {
     version: u32,
     orphaned_delays: u64,
 }
@@ -213,14 +213,14 @@ impl State {
     fn write_digested(&self, output: &mut impl Write, longest: usize) -> io::Result<u64> {
         let mut records = RecordWriter::to(output, longest);
         records.raw(&MAGIC)?;
-        if self.version == OLDEST_VERSION {
+        if self.version() == OLDEST_VERSION {
             records.raw(&FIRST_VERSION.to_le_bytes())?;
         } else {
             records.raw(&VERSION.to_le_bytes())?;
-            records.record(&self.rules())?;
+            records.record(&self.rules_record())?;
         }
         records.record(&self.counts())?;
-        records.allow(longest_record(self.version));
+        records.allow(longest_record(self.version()));
         for (path, node) in &self.tree.nodes {
             records.record(&(path, &**node))?;
         }
@@ -242,28 +242,31 @@ impl State {
         for delay in &self.locks.orphaned_delays.by_path {
             records.record(&delay)?;
         }
-        if self.version >= SINCE_VERSION {
+        if self.version() >= SINCE_VERSION {
             keyspace::write(&self.keyspace, &mut records)?;
         }
-        if self.version >= CACHING_VERSION {
+        if self.version() >= CACHING_VERSION {
             declarations::write(&self.declarations, &mut records)?;
         }
-        if self.version >= HISTORY_VERSION {
+        if self.version() >= HISTORY_VERSION {
             past::write(self, &mut records)?;
         }
-        if self.version >= LAPSE_VERSION {
+        if self.version() >= LAPSE_VERSION {
             lapses::write(&self.sessions, &mut records)?;
             former_holders::write(&self.locks.former_holders, &mut records)?;
         }
-        if self.version >= EMBARGO_VERSION {
+        if self.version() >= EMBARGO_VERSION {
             additions::write(self, &mut records)?;
         }
         self.consul.iter().try_for_each(|table| consul::write(table, &mut records))?;
         records.finish()
     }
 
-    fn rules(&self) -> Rules {
-        Rules { version: self.version, orphaned_delays: self.locks.orphaned_delays.by_path.len() as u64 }
+    fn rules_record(&self) -> RulesRecord {
+        RulesRecord {
+            version: self.version(),
+            orphaned_delays: self.locks.orphaned_delays.by_path.len() as u64,
+        }
     }
 
     /// With their owners, if keys have owners.
@@ -271,7 +274,7 @@ impl State {
         for (_, key) in &keys.by_expiry {
             let Some(kept) = keys.kept.get(key) else { continue };
             let record = KeyRecord { expires_ms: kept.expires_ms, key, outcome: Stored(&kept.outcome) };
-            match self.version {
+            match self.version() {
                 OLDEST_VERSION => records.record(&record)?,
                 _ => records.record(&(record, &kept.owner))?,
             }
@@ -394,7 +397,7 @@ impl State {
             declarations,
             time_ms,
             highest_term,
-            version: rules.version,
+            rules: Rules::of(rules.version),
             history,
             timelines,
             spares: spares.into(),
@@ -427,19 +430,19 @@ fn session_record(id: SessionId, session: &Session) -> SessionRecord<'_> {
     }
 }
 
-fn read_start(records: &mut RecordReader<'_, impl Read>) -> Result<Rules, SnapshotError> {
+fn read_start(records: &mut RecordReader<'_, impl Read>) -> Result<RulesRecord, SnapshotError> {
     if records.raw()? != MAGIC {
         return Err(SnapshotError::NotASnapshot);
     }
     match u32::from_le_bytes(records.raw()?) {
-        FIRST_VERSION => Ok(Rules { version: OLDEST_VERSION, orphaned_delays: 0 }),
+        FIRST_VERSION => Ok(RulesRecord { version: OLDEST_VERSION, orphaned_delays: 0 }),
         VERSION => read_rules(records),
         found => Err(SnapshotError::UnknownVersion { found }),
     }
 }
 
 /// The version of the rules comes first, because a newer program may write more after it.
-fn read_rules(records: &mut RecordReader<'_, impl Read>) -> Result<Rules, SnapshotError> {
+fn read_rules(records: &mut RecordReader<'_, impl Read>) -> Result<RulesRecord, SnapshotError> {
     const WHAT: &str = "the rules";
     records.read(WHAT, 0)?;
     let found: u32 = records.decode_start(WHAT, 0)?;

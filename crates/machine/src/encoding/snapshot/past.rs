@@ -7,9 +7,9 @@ use super::SnapshotError;
 use super::records::{RecordReader, RecordWriter};
 use crate::cells::timeline::Timelines;
 use crate::names::history::History;
+use crate::rules::LAPSE_VERSION;
 use crate::state::{Standby, State};
 use crate::tree::Tree;
-use crate::version::LAPSE_VERSION;
 
 type Standbys = Vec<(u64, Standby)>;
 
@@ -18,7 +18,7 @@ pub(super) fn write(state: &State, records: &mut RecordWriter<'_, impl Write>) -
         Some(capacity) => records.record(&(state.history, capacity))?,
         None => records.record(&state.history)?,
     }
-    if state.version >= LAPSE_VERSION {
+    if state.version() >= LAPSE_VERSION {
         records.record(&state.tree.deleted_lock_generation.unwrap_or(0))?;
         records.record(&(state.timelines.begun.iter().collect::<Vec<_>>(), state.timelines.restart))?;
         records.record(&state.spares.iter().collect::<Vec<_>>())?;

@@ -21,9 +21,6 @@ use crate::op::Op;
 use crate::sessions::session::Identity;
 use crate::state::{LiftFence, Move, NoteMembers};
 
-/// From this cell version on, a request may have a tagged command.
-pub(crate) const TAGGED_VERSION: u32 = 6;
-
 /// It takes the place of the number of a plain command.
 pub(crate) const MARKER: u32 = 25;
 

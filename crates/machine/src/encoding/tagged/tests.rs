@@ -86,13 +86,13 @@ fn the_released_types_never_drop_a_tagged_command_silently() {
 #[test]
 fn a_command_is_executed_only_from_its_version_on() {
     let mut state = Cell::newest().state;
-    state.version = TAGGED_VERSION - 1;
+    state.rules = crate::rules::Rules::of(5);
     let entry = batch(&[&add_one(), &probe(&Identity::Anonymous, 1 << 30), &probe(&key("8 bytes!"), 1)]);
     let outcomes = state.apply_batch(&entry, 1, &mut Vec::new()).unwrap();
     assert!(outcomes[0].is_ok() && outcomes[1].clone().unwrap_err().to_string().contains("needs version 6"));
     assert_eq!(state.capacity(), None);
 
-    state.version = TAGGED_VERSION;
+    state.rules = crate::rules::Rules::of(6);
     let outcomes = state.apply_batch(&entry, 1, &mut Vec::new()).unwrap();
     assert_eq!(outcomes[1..], [Ok(Answer::Done), Err(Refusal::Invalid(Invalid::LeadersAlone))]);
     assert_eq!(state.capacity(), Some(1 << 30));

@@ -278,7 +278,7 @@ fn a_restored_cell_delays_the_locks_of_etcd_and_a_fenced_one_all_writes() {
 fn a_restored_cell_whose_keyspace_is_unused_takes_an_import() {
     let mut cell = Replicas::new();
     let raise = crate::command::Command::RaiseVersion(crate::command::RaiseVersion {
-        to: crate::version::HISTORY_VERSION,
+        to: crate::rules::HISTORY_VERSION,
     });
     cell.apply(&crate::command::Request {
         identity: crate::sessions::session::Identity::Anonymous,
@@ -367,7 +367,8 @@ fn a_cell_at_its_capacity_refuses_only_growth() {
 fn an_empty_revision_frees_the_newest_deletion_from_version_5_on() {
     for (version, is_freed) in [(4, false), (5, true)] {
         let mut cell = Replicas::new();
-        (cell.state.version, cell.other.version) = (version, version);
+        cell.state.rules = crate::rules::Rules::of(version);
+        cell.other.rules = crate::rules::Rules::of(version);
         cell.put("key", "value");
         let deleted = cell.call(Operation::Step(delete("key", ""))).unwrap().revision;
         for revision in [deleted, deleted + 1, deleted + 1] {

@@ -174,7 +174,7 @@ fn only_version_6_refuses_a_lock_whose_time_to_live_the_move_has_not_noted() {
     enter_all(&mut state, &[Preparing, Switching, Leading]);
     call(&mut state, Operation::Grant { id: 5, ttl: 300 }).unwrap();
     call(&mut state.clone(), put("lock/5", 5)).unwrap();
-    state.version = 6;
+    state.rules = crate::rules::Rules::of(6);
     assert!(take(&mut state, MoveStep::SetLockTtl(299)));
     assert_eq!(call(&mut state, put("lock/5", 5)), Err(Error::Importing));
     assert!(take(&mut state, MoveStep::SetLockTtl(300)));
@@ -213,7 +213,7 @@ fn a_restart_remembers_whether_the_standby_had_ended_and_ends_no_lease() {
     use Phase::*;
     for (version, was_alone) in [(6, false), (6, true), (7, false), (7, true)] {
         let mut state = following();
-        state.version = version;
+        state.rules = crate::rules::Rules::of(version);
         enter_all(&mut state, &[Preparing, Switching, Leading]);
         call(&mut state, Operation::Grant { id: 5, ttl: 5 }).unwrap();
         assert!(

@@ -14,16 +14,16 @@ use super::State;
 use crate::cells::embargoes::{Embargoes, RESTART_WAIT_MS};
 use crate::names::scope::Scope;
 use crate::results::notice::{Cause, Embargo};
-use crate::version::{EMBARGO_VERSION, LAPSE_VERSION};
+use crate::rules::Rules;
 
 impl State {
     pub(crate) fn is_version_6(&self) -> bool {
-        self.version == LAPSE_VERSION
+        self.rules == Rules::of(6)
     }
 
     /// Builds the table again, after a change of a holder or a restart.
     pub(crate) fn derive_embargoes(&mut self) {
-        if self.version >= EMBARGO_VERSION {
+        if self.rules.stores_embargoes() {
             return;
         }
         let (holders, recent) = (Vec::from_iter(self.holders()), self.recent_restart());
@@ -79,7 +79,7 @@ impl State {
         self.forget_subtree_delays();
         self.forget_key_delays();
         self.forget_rollbacks();
-        self.version = EMBARGO_VERSION;
+        self.rules = Rules::of(7);
         if let Some(restart) = self.recent_restart() {
             self.withhold_for_holders(restart.began_ms().saturating_add(RESTART_WAIT_MS));
         }

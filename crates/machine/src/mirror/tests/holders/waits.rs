@@ -123,7 +123,7 @@ fn an_operator_can_shorten_a_chosen_delay_to_the_usual_one() {
 fn the_upgrade_frees_a_cell_that_waits_for_a_mirror_that_is_gone() {
     for (down_ms, left) in [(3_600_000, None), (4_000, Some(5_000))] {
         let mut pair = listed(tree("/s"), tree("/m"));
-        pair.east.state.version = 6;
+        pair.east.state.rules = crate::rules::Rules::of(6);
         declare(&mut pair);
         restart(&mut pair.east);
         let (session, handle) = contender(&mut pair.east, "/s/a");
@@ -145,7 +145,7 @@ fn the_upgrade_ends_the_wait_for_a_past_lease_and_keeps_all_other_delays() {
         (tree("/s"), None, 120_000, 120_000),
     ] {
         let mut pair = pair(scope.clone(), scope.clone());
-        pair.west.state.version = 6;
+        pair.west.state.rules = crate::rules::Rules::of(6);
         pair.west.state.note_lock_ttl(86_400);
         pair.act(Action::TakeOver { now_ms: NOW_MS, lock_delay_ms: chosen_ms, end: End::FailOver }).unwrap();
         assert_eq!(causes(&pair.west), [(Cause::Promotion, Some(old_ms))]);
@@ -161,7 +161,7 @@ fn the_upgrade_ends_the_wait_for_a_past_lease_and_keeps_all_other_delays() {
 #[test]
 fn a_restored_backup_of_version_6_keeps_its_delay_through_the_upgrade() {
     let mut cell = cell(1);
-    cell.state.version = 6;
+    cell.state.rules = crate::rules::Rules::of(6);
     cell.state.delay_all_locks(Some(3_600_000), 1);
     raise(&mut cell);
     assert_eq!(causes(&cell), [(Cause::Restore, Some(600_000)), (Cause::Restore, Some(3_600_000))]);
