@@ -4,29 +4,26 @@
 //! crate root also exports it.
 
 pub use crate::apply::remedies::are_remedies;
-pub use crate::apply::{respond, respond_with_news};
-pub use crate::capacity::SetCapacity;
+pub use crate::apply::{Changes, apply};
 pub use crate::capacity::relocation::Movable;
 pub use crate::cells::embargoes::{HISTORY_DELAY_MS, RESTART_WAIT_MS};
 pub use crate::cells::map::{CellMap, Extent, KnownCell, MAP_PATH, Mount, MountState};
-pub use crate::cells::timeline::{BeginTimeline, Timelines};
-pub use crate::command::prefix_quota::{SetPrefixQuota, quotas};
-pub use crate::command::{
-    OpenOption, RecordLapses, RemoveUnusedService, RevokeSession, SetSpare, is_revoked, is_unused_service,
-    lapse_of, lapses, spares, standbys,
-};
+pub use crate::cells::timeline::Timelines;
+pub use crate::command::definition::Tagged;
+pub use crate::command::prefix_quota::quotas;
+pub use crate::command::{is_revoked, is_unused_service, lapse_of, lapses, spares, standbys};
+pub use crate::compat::disguise::{Failure, TOKEN_REVOKED, WRONG_CELL, released, revealed, writes_map};
 pub use crate::encoding::batch::{
     LogEntry, append_to_run, check_requests, decode_outcomes, decode_requests, decode_responses,
     decode_touching, encode_outcomes, encode_responses, encode_tagged, max_batch_bytes, only_renews,
     recorded_folders, revokes,
 };
 pub use crate::encoding::conditions::{Conditions, SessionStep};
-pub use crate::encoding::disguise::{Failure, TOKEN_REVOKED, WRONG_CELL, released, revealed, writes_map};
-pub use crate::encoding::tagged::Tagged;
 pub use crate::keyspace::contested::lock_of;
 pub use crate::keyspace::quotas::may_exceed_quota;
 pub use crate::mirror::contested_locks::{Follower, followers, may_know};
 pub use crate::mirror::holders::forgetting;
+pub use crate::op::arguments::*;
 pub use crate::permissions::descendants;
 pub use crate::permissions::ownership::{FENCED, check_mounted, check_owned};
 pub use crate::restore::commitments::Commitments;
@@ -36,22 +33,24 @@ pub use crate::results::rejection::Rejection;
 pub use crate::results::reply::{MirrorEnd, Opened, Renewal, Reply};
 pub use crate::results::response::Response;
 pub use crate::rules::{ACCESS_VERSION, EMBARGO_VERSION, FLEET_VERSION, LAPSE_VERSION, SHARING_VERSION};
+pub use crate::sessions::open_option::OpenOption;
 pub use crate::sessions::session::Lapse;
 pub use crate::state::counts::has_moved;
 pub use crate::state::{
-    LiftFence, NoteMembers, Obstacle, Replacement, Roster, Standby, free_permit, notice_at, notices,
-    obstacle, owner_of, room_for_history, roster,
+    Obstacle, Replacement, Roster, Standby, free_permit, notice_at, notices, obstacle, owner_of,
+    room_for_history, roster,
 };
 pub use crate::{caching, mirror, planted};
 
 /// A live move from etcd.
 pub mod moving {
+    pub use crate::command::{Consequence, Move, MoveStep};
     pub use crate::keyspace::changes::{
         Change, MAX_CHANGES, UNKNOWN_TTL, condensed, has_held_history, oldest_kept,
     };
     pub use crate::keyspace::link::{InCharge, Link, Phase};
     pub use crate::keyspace::move_cause::MoveCause;
-    pub use crate::state::{Consequence, Move, MoveStep, in_charge};
+    pub use crate::state::in_charge;
 }
 
 /// The table behind Consul's API.

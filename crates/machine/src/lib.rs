@@ -15,6 +15,8 @@
 //! A restored cell cannot know what it gave away later. It owns nothing (`state/fence.rs`) until its leader
 //! has asked the other cells (`server-mirrors/fence.rs`), or the operator has resumed it.
 
+#![allow(refining_impl_trait_internal, reason = "each command names the type of its own result")]
+
 // Each module uses only modules above it. `cargo xtask tidy` checks this.
 mod rules;
 #[doc(hidden)]
@@ -42,6 +44,7 @@ mod invariants;
 mod encoding;
 mod apply;
 mod restore;
+mod compat;
 #[doc(hidden)]
 pub mod internal;
 #[cfg(test)]
@@ -54,6 +57,8 @@ pub use command::{
     OnHandle, OpenNode, OpenSession, RaiseVersion, Release, Request, ResetCounter, RevokeHandle, SetAcl,
     SetContents, SetQuota, SetSequencer, Txn, TxnOperation, Verb,
 };
+#[allow(deprecated, reason = "existing programs use it")]
+pub use compat::old_names::Verdicts;
 pub use encoding::batch::{
     Batch, BatchBuilder, BatchError, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, MAX_REQUEST_BYTES,
 };
@@ -67,8 +72,6 @@ pub use names::id::{HandleId, SessionId};
 pub use names::path::{InvalidPath, MAX_COMPONENT_BYTES, MAX_DEPTH, MAX_PATH_BYTES, Path};
 pub use names::principal::{AclNames, MAX_PRINCIPAL_BYTES, Principal, Right};
 pub use names::sequencer::Sequencer;
-#[allow(deprecated, reason = "existing programs use it")]
-pub use permissions::Verdicts;
 pub use permissions::{Permissions, Readable};
 pub use results::invalid::{Invalid, TxnPart};
 pub use results::outcome::{Answer, Outcome, QuotaKind, RangeLimit, Refusal};

@@ -2,14 +2,19 @@
 
 use bytes::Bytes;
 
+use crate::apply::Changes;
 use crate::apply::Moment;
+use crate::command::caller::Caller;
+use crate::command::definition::{Context, Definition, respond};
 use crate::command::{
     Acquire, CloseHandles, Command, CreateDirectory, Creation, Delete, ExpireSession, Increment, OpenNode,
     OpenSession, RaiseVersion, Release, Request, ResetCounter, SetContents,
 };
 use crate::names::id::{HandleId, SessionId};
 use crate::names::path::Path;
+use crate::names::principal::Principal;
 use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::results::response::Response;
 use crate::results::stat::NodeKind;
 use crate::rules::NEWEST_VERSION;
 use crate::sessions::handle::{Mode, Place};
@@ -222,4 +227,11 @@ pub(crate) fn counted(value: i64, revision: u64) -> Outcome {
 
 pub(crate) fn plain(outcome: Outcome) -> crate::results::response::Response {
     Ok(crate::results::reply::Reply::Plain(outcome?))
+}
+
+/// Applies a command without its checks, and without beginning an entry.
+pub(crate) fn execute(state: &mut State, session: Option<SessionId>, command: impl Definition) -> Response {
+    let caller = &Caller::new(session, Principal::anonymous());
+    let Changes { events, effects, news } = &mut Changes::default();
+    respond(command, Context { state, caller, options: &[], is_token_revoked: false, events, effects, news })
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use bramah_machine::internal::{consul, respond_with_news};
+use bramah_machine::internal::{self, apply, consul};
 use bramah_machine::keyspace::{Effects, KeyEvent};
 use bramah_machine::{Batch, BatchError, Event, LogEntry, State};
 
@@ -241,16 +241,9 @@ impl Replay {
         }
         let by_revision = matches!(self.until, Until::Revision(_) | Until::KeyspaceRevision(_));
         let before = by_revision.then(|| state.clone());
-        let (mut nodes, mut effects) = (Vec::new(), Effects::default());
-        let mut news = consul::News::default();
-        respond_with_news(
-            state,
-            LogEntry::decode(&entry.batch)?,
-            entry.term,
-            &mut nodes,
-            &mut effects,
-            &mut news,
-        );
+        let mut changes = internal::Changes::default();
+        apply(state, LogEntry::decode(&entry.batch)?, entry.term, &mut changes);
+        let internal::Changes { events: nodes, effects, news } = changes;
         match before.filter(|_| self.until.is_passed_by(state)) {
             Some(before) => {
                 *state = last_within(&before, &LogEntry::decode(&entry.batch)?, entry.term, self.until);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bramah_machine::internal::respond;
+use bramah_machine::internal::apply;
 use bramah_machine::internal::revokes;
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{Batch, Change, Command, Event, LogEntry, RaiseVersion, Request, State};
@@ -179,16 +179,7 @@ impl StateMachineAdapter {
                 self.machine.last_batch.store(log_id.index, Ordering::Relaxed);
                 match self.skips(log_id.index) {
                     true => self.machine.apply(log_id, |applied| {
-                        (
-                            respond(
-                                &mut applied.state.clone(),
-                                batch,
-                                term,
-                                &mut Vec::new(),
-                                &mut Default::default(),
-                            ),
-                            Vec::new(),
-                        )
+                        (apply(&mut applied.state.clone(), batch, term, &mut Default::default()), Vec::new())
                     }),
                     false if self.machine.read(|state| state.entry_may_take_long(&batch)) => {
                         // On another thread, so that heartbeats go on meanwhile.

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bramah_machine::internal::consul::News;
-use bramah_machine::internal::{Response, respond_with_news};
+use bramah_machine::internal::{Changes, Response, apply};
 use bramah_machine::keyspace::Effects;
 use bramah_machine::{Event, LogEntry, Path, State};
 use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, StoredMembershipOf};
@@ -306,13 +306,14 @@ impl StateMachine {
         entry: LogEntry,
     ) -> (Vec<Response>, Vec<Event>) {
         self.apply(log_id, |AppliedState { state, .. }| {
-            let (mut events, mut effects, mut news) = (Vec::new(), self.no_effects(), self.no_news());
+            let mut changes =
+                Changes { events: Vec::new(), effects: self.no_effects(), news: self.no_news() };
             // The first entry of a new leader may have the time of the state, however long the election took.
             if entry.batch.time_ms >= state.time_ms() {
                 self.time_advanced.now();
             }
-            let outcomes =
-                respond_with_news(state, entry, log_id.leader_id.term, &mut events, &mut effects, &mut news);
+            let outcomes = apply(state, entry, log_id.leader_id.term, &mut changes);
+            let Changes { events, effects, news } = changes;
             self.publish_effects(effects, Some(news), state);
             (outcomes, events)
         })
@@ -325,16 +326,11 @@ impl StateMachine {
         entry: LogEntry,
     ) -> (Vec<Response>, Vec<Event>) {
         self.is_applying_long.send_replace(true);
-        let (mut changed, mut effects, began) = (self.view().state, self.no_effects(), Instant::now());
-        let (mut events, mut news) = (Vec::new(), self.no_news());
-        let outcomes = respond_with_news(
-            &mut changed,
-            entry,
-            log_id.leader_id.term,
-            &mut events,
-            &mut effects,
-            &mut news,
-        );
+        let mut changed = self.view().state;
+        let began = Instant::now();
+        let mut changes = Changes { events: Vec::new(), effects: self.no_effects(), news: self.no_news() };
+        let outcomes = apply(&mut changed, entry, log_id.leader_id.term, &mut changes);
+        let Changes { mut events, effects, news } = changes;
         let generation = |state: &State| state.node(&Path::root()).map(|root| root.content_generation);
         let is_new_history = generation(&changed) != self.read(generation);
         let replaced = self.apply(log_id, |AppliedState { state, .. }| {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bramah_machine::internal::{BeginTimeline, LAPSE_VERSION, LogEntry, Response, are_remedies, respond};
+use bramah_machine::internal::{BeginTimeline, LAPSE_VERSION, LogEntry, Response, are_remedies};
 use bramah_machine::planted::{self, Bug};
 use bramah_machine::{
     BatchBuilder, HISTORY_VERSION, MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, State, max_batch_bytes,
@@ -341,7 +341,7 @@ impl Proposer {
     /// The outcomes if the batch were applied to the present state. See [`Bug::AnswerBeforeCommit`].
     fn guess(&self, batch: &EncodedBatch, term: u64) -> Vec<Response> {
         let mut state = self.machine.view().state;
-        let apply = |entry| respond(&mut state, entry, term, &mut Vec::new(), &mut Default::default());
+        let apply = |entry| bramah_machine::internal::apply(&mut state, entry, term, &mut Default::default());
         LogEntry::decode(&batch.0).map(apply).unwrap_or_default()
     }
 

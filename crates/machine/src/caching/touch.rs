@@ -1,10 +1,10 @@
 //! Which nodes a command touches, and which cached paths that may change.
 
-use crate::command::{Acquire, CancelAcquire, Command, OnHandle, Release, Request, TxnOperation, Verb};
+use crate::command::definition::{Definition, Touches, Use};
+use crate::command::{Command, Request};
 use crate::names::id::{HandleId, SessionId};
 use crate::names::path::Path;
 use crate::names::principal::{ACL_DIRECTORY, Right};
-use crate::op::Op;
 use crate::sessions::session::Identity;
 use crate::state::State;
 use crate::tree::node::Kind;
@@ -92,93 +92,34 @@ impl<'a> Collector<'a> {
     pub(super) fn collect(state: &'a State, request: &Request, attempts: &'a mut Vec<Attempt>) -> bool {
         let mut collector =
             Collector { state, session: session_of(request), attempts, uses_newer_handles: false };
-        collector.op(request.op());
+        collector.touches(request.op().facts().touches);
         collector.uses_newer_handles
     }
 
-    fn op(&mut self, op: Op<&Command>) {
-        match op {
-            Op::Plain(command) => self.command(command),
-            Op::WriteMap(_) => self.attempt(&Path::root(), true, Some(Right::ChangeAcl)),
-            Op::Mirror(command) => command.touched().iter().for_each(|path| self.attempt(path, true, None)),
-            // `decode_touching` puts the transaction of an edit in its place.
-            Op::Consul(_) => {}
-            // It puts a deletion by the superuser there.
-            Op::RemoveUnusedService(_) => {}
-            Op::MalformedMirror
-            | Op::SetCapacity(_)
-            | Op::NameHistory { .. }
-            | Op::RevokeSession(_)
-            | Op::RecordLapses(_)
-            | Op::BeginTimeline(_)
-            | Op::SetSpare(_)
-            | Op::NoteMembers(_)
-            | Op::SetPrefixQuota(_)
-            | Op::NoteProgress(_)
-            | Op::Move(_)
-            | Op::LiftFence(_) => {}
+    fn touches(&mut self, touches: Touches<'_>) {
+        match touches {
+            Touches::Nothing => {}
+            Touches::Node(path, usage) => self.node(path, usage),
+            Touches::Several(nodes) => nodes.nodes().iter().for_each(|(path, usage)| self.node(path, *usage)),
+            Touches::Handle(id, usage) => self.through(id, matches!(usage, Use::Delete | Use::SetAcl)),
+            // The next holder gets a new lock generation, which is part of the metadata.
+            Touches::Lock(id) => self.through(id, false),
+            Touches::Closing(handles) => handles.iter().for_each(|id| self.close(*id)),
+            Touches::AllHandles => self.close_all(),
+            Touches::Catalog(edit) => self.touches(edit.command().facts().touches),
+            Touches::Map => self.attempt(&Path::root(), true, Some(Right::ChangeAcl)),
+            Touches::Mirror(tops) => tops.nodes().iter().for_each(|(top, _)| self.attempt(top, true, None)),
         }
     }
 
-    fn command(&mut self, command: &Command) {
-        match command {
-            Command::SetContents(set) => self.touch(&set.path, false),
-            Command::CreateDirectory(create) => self.touch(&create.path, false),
-            Command::Increment(increment) => self.touch(&increment.path, false),
-            Command::ResetCounter(reset) => self.touch(&reset.path, false),
-            Command::Delete(delete) => self.delete(&delete.path),
-            Command::DeleteTree(delete) => self.delete(&delete.path),
-            Command::SetAcl(set) => self.attempt(&set.path, true, Some(Right::ChangeAcl)),
-            Command::Txn(txn) => txn.then.iter().chain(&txn.otherwise).for_each(|part| self.operation(part)),
-            Command::OpenNode(open) => {
-                if let Some(creation) = &open.create {
-                    self.touch(&open.path, creation.acl.is_some() || creation.ephemeral);
-                } else if open.mode.write {
-                    // It may also acquire the lock.
-                    self.touch(&open.path, false);
-                }
-            }
-            Command::OnHandle(OnHandle { handle, verb }) => {
-                self.through(*handle, matches!(verb, Verb::Delete { .. } | Verb::SetAcl { .. }));
-            }
-            // Each may grant the lock, whose generation is part of the metadata.
-            Command::Acquire(Acquire { handle, .. })
-            | Command::CancelAcquire(CancelAcquire { handle })
-            | Command::Release(Release { handle }) => self.through(*handle, false),
-            Command::CloseHandles(close) => close.handles.iter().for_each(|handle| self.close(*handle)),
-            Command::RevokeHandle(revoke) => self.close(revoke.handle),
-            Command::EndSession(_) | Command::ExpireSession(_) => self.close_all(),
-            // Lock-delays end with any command, so nothing that they may change is cached.
-            Command::PassTime
-            | Command::OpenSession(_)
-            | Command::SetSequencer(_)
-            | Command::SetQuota(_)
-            | Command::RaiseVersion(_)
-            | Command::ConfirmAnswers(_)
-            | Command::Keyspace(_)
-            | Command::DeclareCache(_) => {}
-        }
-    }
-
-    fn operation(&mut self, operation: &TxnOperation) {
-        match operation {
-            TxnOperation::SetContents(set) => self.touch(&set.path, false),
-            TxnOperation::CreateDirectory(create) => self.touch(&create.path, false),
-            TxnOperation::Increment(increment) => self.touch(&increment.path, false),
-            TxnOperation::ResetCounter(reset) => self.touch(&reset.path, false),
-            TxnOperation::Delete(delete) => self.delete(&delete.path),
-            TxnOperation::DeleteTree(delete) => self.delete(&delete.path),
-            TxnOperation::SetAcl(set) => self.attempt(&set.path, true, Some(Right::ChangeAcl)),
-        }
-    }
-
-    fn touch(&mut self, path: &Path, subtree: bool) {
-        self.attempt(path, subtree, Some(Right::Write));
-    }
-
-    fn delete(&mut self, path: &Path) {
-        if !path.is_root() {
-            self.touch(path, true);
+    fn node(&mut self, path: &Path, usage: Use) {
+        match usage {
+            Use::Read | Use::OpenToSetAcl | Use::SetQuota => {}
+            Use::Change | Use::CreateDirectory => self.attempt(path, false, Some(Right::Write)),
+            // The root cannot be deleted.
+            Use::Delete if path.is_root() => {}
+            Use::Delete | Use::CreateSpecial => self.attempt(path, true, Some(Right::Write)),
+            Use::SetAcl => self.attempt(path, true, Some(Right::ChangeAcl)),
         }
     }
 

@@ -7,30 +7,7 @@
 
 pub(crate) mod relocation;
 
-use serde::{Deserialize, Serialize};
-
 use crate::state::State;
-
-/// Sets or removes the capacity. It has a tag from cell version 7 on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
-pub struct SetCapacity {
-    /// The capacity.
-    pub bytes: Option<u64>,
-    /// Whether a disk sets it, and not memory.
-    pub is_of_disk: bool,
-}
-
-impl SetCapacity {
-    /// The command that would change nothing.
-    pub fn of(state: &State) -> SetCapacity {
-        SetCapacity { bytes: state.capacity(), is_of_disk: state.tree.quotas.is_limited_by_disk }
-    }
-
-    pub(crate) fn apply(self, state: &mut State) {
-        (state.tree.quotas.capacity, state.tree.quotas.is_limited_by_disk) = (self.bytes, self.is_of_disk);
-    }
-}
 
 #[doc(hidden)]
 impl State {

@@ -7,3 +7,4 @@ pub(crate) mod mirrors;
 pub(crate) mod map;
 pub(crate) mod timeline;
 pub(crate) mod embargoes;
+pub(crate) mod forgotten_leases;

@@ -12,16 +12,6 @@ pub(crate) const MAX_TIMELINES: usize = 256;
 /// For how long a restart is recent. A new leader starts a lease again, once (guarantee S-10).
 pub(crate) const RECENT_MS: u64 = 2 * crate::limits::MAX_LEASE_MS as u64;
 
-/// Begins a timeline, unless the state has it already.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
-pub struct BeginTimeline {
-    /// A random number that is not 0.
-    pub id: u64,
-    /// All replicas may have been down, because the leader knows of none that has run since the last change.
-    pub after_restart: bool,
-}
-
 /// The last start of all replicas, which may have been a rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Restart {

@@ -14,7 +14,7 @@ use crate::tree::event::Event;
 /// The sender of a command.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
-    session: Option<SessionId>,
+    pub(crate) session: Option<SessionId>,
     pub(crate) principal: Principal,
     /// How many nodes below others the command may still delete. All operations of a transaction share one limit.
     pub(crate) may_delete: Cell<usize>,

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::command::definition::{Context, Definition, Facts, Sender, Touches};
 use crate::names::id::SessionId;
 use crate::results::outcome::{Answer, Outcome};
 use crate::state::State;
@@ -17,8 +18,18 @@ pub struct ConfirmAnswers {
     pub up_to: Vec<(SessionId, u64)>,
 }
 
-impl ConfirmAnswers {
-    pub(crate) fn apply(self, state: &mut State) -> Outcome {
+impl Definition for ConfirmAnswers {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 2,
+            sender: Sender::Replica,
+            touches: Touches::Nothing,
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, .. }: Context<'_>) -> Outcome {
         for (session, confirmed) in self.up_to {
             // A session that has ended has no answers.
             let _ = state.sessions.confirm(session, confirmed);

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use std::sync::Arc;
 
+use crate::command::definition::{Context, Definition, Facts, Sender, Touches, Use};
 use crate::names::path::Path;
 use crate::results::invalid::Invalid;
 use crate::results::outcome::{Answer, Outcome, RangeLimit, Refusal};
@@ -43,8 +44,19 @@ pub struct ResetCounter {
     pub create: bool,
 }
 
-impl Increment {
-    pub(crate) fn apply(self, tree: &mut Tree, events: &mut Vec<Event>) -> Outcome {
+impl Definition for Increment {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Writer(&self.path),
+            touches: Touches::Node(&self.path, Use::Change),
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, events, .. }: Context<'_>) -> Outcome {
+        let tree = &mut state.tree;
         self.check()?;
         let Some(node) = tree.nodes.get_mut(&self.path) else {
             return self.create(tree, events);
@@ -58,7 +70,9 @@ impl Increment {
         node.hold(Kind::Counter(value), revision);
         Ok(changed(node, self.path, value, events))
     }
+}
 
+impl Increment {
     fn check(&self) -> Result<(), Refusal> {
         match (self.floor, self.ceiling) {
             (Some(floor), Some(ceiling)) if floor > ceiling => {
@@ -89,8 +103,19 @@ impl Increment {
     }
 }
 
-impl ResetCounter {
-    pub(crate) fn apply(self, tree: &mut Tree, events: &mut Vec<Event>) -> Outcome {
+impl Definition for ResetCounter {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Writer(&self.path),
+            touches: Touches::Node(&self.path, Use::Change),
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, events, .. }: Context<'_>) -> Outcome {
+        let tree = &mut state.tree;
         let Some(node) = tree.nodes.get_mut(&self.path) else {
             return self.create(tree, events);
         };
@@ -105,7 +130,9 @@ impl ResetCounter {
         node.hold(Kind::Counter(self.value), revision);
         Ok(changed(node, self.path, self.value, events))
     }
+}
 
+impl ResetCounter {
     fn create(self, tree: &mut Tree, events: &mut Vec<Event>) -> Outcome {
         if !self.create || self.expect.is_some() {
             return Err(Refusal::NotFound { path: self.path });

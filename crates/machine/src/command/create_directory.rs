@@ -2,11 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::command::definition::{Context, Definition, Facts, Sender, Touches, Use};
 use crate::names::path::Path;
 use crate::results::outcome::{Answer, Outcome, Refusal};
 use crate::results::stat::NodeKind;
-use crate::tree::Tree;
-use crate::tree::event::Event;
 use crate::tree::node::{Kind, NewNode};
 
 /// Creates a directory.
@@ -19,8 +18,19 @@ pub struct CreateDirectory {
     pub parents: bool,
 }
 
-impl CreateDirectory {
-    pub(crate) fn apply(self, tree: &mut Tree, events: &mut Vec<Event>) -> Outcome {
+impl Definition for CreateDirectory {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Writer(&self.path),
+            touches: Touches::Node(&self.path, Use::CreateDirectory),
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, events, .. }: Context<'_>) -> Outcome {
+        let tree = &mut state.tree;
         let Some(node) = tree.nodes.get(&self.path) else {
             let revision = tree.create(
                 self.path,
@@ -103,14 +113,12 @@ mod tests {
         let mut cell = Cell::newest();
         cell.run(create_directories("/a/b/c/d/e/f")).unwrap();
         assert_eq!(cell.state.work_left, crate::state::WORK_PER_ENTRY - 6);
-        let caller =
-            crate::command::caller::Caller::sessionless(crate::names::principal::Principal::anonymous());
-        let mut full = |command| {
+        let mut full = |command: crate::command::Command| {
             cell.state.work_left = 0;
-            cell.state.carry_out_part(command, &caller, &mut cell.events)
+            crate::testing::execute(&mut cell.state, None, command)
         };
         for command in [create_directories("/1/2/3/4/5/6"), increment("/1/2/3/4/5/6", 1)] {
-            assert_eq!(full(command), Err(Refusal::EntryFull));
+            assert_eq!(full(command), Err(Refusal::EntryFull.into()));
         }
         assert!(full(create_directories("/a/b/c/d/e/f/g")).is_ok() && full(increment("/1/n", 1)).is_ok());
     }

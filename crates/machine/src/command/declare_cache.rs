@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::command::definition::{Context, Definition, Facts, Sender, Touches, Use};
 use crate::names::id::SessionId;
 use crate::names::path::Path;
 use crate::results::invalid::Invalid;
@@ -16,8 +17,19 @@ pub struct DeclareCache {
     pub path: Path,
 }
 
-impl DeclareCache {
-    pub(crate) fn apply(self, state: &mut State, session: SessionId) -> Outcome {
+impl Definition for DeclareCache {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 4,
+            sender: Sender::Reader(&self.path),
+            touches: Touches::Node(&self.path, Use::Read),
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, caller, .. }: Context<'_>) -> Outcome {
+        let session = caller.session()?;
         state.check_caching()?;
         let subtree = state.tree.own(self.path);
         let Err(too_many) = state.declarations.add(session, subtree.clone()) else { return Ok(Answer::Done) };

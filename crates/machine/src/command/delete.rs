@@ -3,13 +3,13 @@
 use serde::{Deserialize, Serialize};
 
 use crate::command::caller::Caller;
+use crate::command::definition::{Context, Definition, Facts, Sender, Touches, Use};
 use crate::limits::MAX_DELETED;
 use crate::names::path::Path;
 use crate::results::invalid::Invalid;
 use crate::results::outcome::{Answer, Outcome, Refusal};
 use crate::sessions::lock::Lock;
 use crate::state::State;
-use crate::tree::event::Event;
 use crate::tree::node::Kind;
 
 /// Deletes a node.
@@ -30,9 +30,20 @@ pub struct DeleteTree {
     pub path: Path,
 }
 
-impl DeleteTree {
+impl Definition for DeleteTree {
+    fn facts(&self) -> Facts<'_> {
+        // `apply` checks the right to each node that it finds.
+        Facts {
+            since: 1,
+            sender: Sender::Anybody,
+            touches: Touches::Node(&self.path, Use::Delete),
+            takes_long: false,
+            is_remedy: true,
+        }
+    }
+
     /// The principal must have the right to delete each of the nodes; otherwise none is deleted.
-    pub(crate) fn apply(self, state: &mut State, caller: &Caller, events: &mut Vec<Event>) -> Outcome {
+    fn apply(self, Context { state, caller, events, .. }: Context<'_>) -> Outcome {
         state.check_work(MAX_DELETED)?;
         let nodes_to_delete = self.nodes_to_delete(state, caller)?;
         nodes_to_delete.iter().try_for_each(|path| state.check_guarded_keys(path))?;
@@ -45,7 +56,9 @@ impl DeleteTree {
         caller.emptied(parent, state, events);
         Ok(Answer::Deleted { revision: state.tree.revisions.newest })
     }
+}
 
+impl DeleteTree {
     /// The node and everything below it, each directory before its contents.
     fn nodes_to_delete(&self, state: &mut State, caller: &Caller) -> Result<Vec<Path>, Refusal> {
         if self.path.is_root() {
@@ -65,8 +78,18 @@ impl DeleteTree {
     }
 }
 
-impl Delete {
-    pub(crate) fn apply(self, state: &mut State, caller: &Caller, events: &mut Vec<Event>) -> Outcome {
+impl Definition for Delete {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Deleter(&self.path),
+            touches: Touches::Node(&self.path, Use::Delete),
+            takes_long: false,
+            is_remedy: true,
+        }
+    }
+
+    fn apply(self, Context { state, caller, events, .. }: Context<'_>) -> Outcome {
         if self.path.is_root() {
             return Err(Refusal::RootImmutable);
         }

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::command::definition::{Context, Definition, Facts, Sender, Tagged, Touches};
 use crate::names::id::SessionId;
 use crate::results::outcome::Refusal;
-use crate::results::reply::Reply;
 use crate::sessions::session::Lapse;
 use crate::state::State;
 
@@ -26,18 +26,56 @@ pub struct RecordLapses {
     pub lapses: Vec<(SessionId, Option<Lapse>)>,
 }
 
-impl RevokeSession {
-    pub(crate) fn apply(self, state: &mut State) -> Result<Reply, Refusal> {
-        state.session(self.session).ok_or(Refusal::SessionExpired { session: self.session })?;
-        state.sessions.revoked.insert(self.session);
-        Ok(Reply::DONE)
+impl Tagged for RevokeSession {
+    const TAG: u32 = 1;
+    const MAY_BE_LARGE: bool = false;
+
+    fn without_secret(self) -> Option<Self> {
+        None
     }
 }
 
-impl RecordLapses {
-    pub(crate) fn apply(self, state: &mut State) -> Reply {
+impl Definition for RevokeSession {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 6,
+            sender: Sender::Replica,
+            touches: Touches::Nothing,
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, .. }: Context<'_>) -> Result<(), Refusal> {
+        state.session(self.session).ok_or(Refusal::SessionExpired { session: self.session })?;
+        state.sessions.revoked.insert(self.session);
+        Ok(())
+    }
+}
+
+impl Tagged for RecordLapses {
+    const TAG: u32 = 2;
+    const MAY_BE_LARGE: bool = false;
+
+    fn without_secret(self) -> Option<Self> {
+        None
+    }
+}
+
+impl Definition for RecordLapses {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 6,
+            sender: Sender::Replica,
+            touches: Touches::Nothing,
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, .. }: Context<'_>) -> Result<(), Refusal> {
         if self.term < state.highest_term {
-            return Reply::DONE;
+            return Ok(());
         }
         for (id, lapse) in self.lapses {
             if state.session(id).is_none() || matches!(lapse_of(state, id), Some(Lapse::Ends(_))) {
@@ -48,7 +86,7 @@ impl RecordLapses {
                 None => state.sessions.lapses.remove(&id),
             };
         }
-        Reply::DONE
+        Ok(())
     }
 }
 
@@ -71,11 +109,11 @@ pub fn lapses(state: &State) -> impl Iterator<Item = (SessionId, Lapse)> {
 mod tests {
     use super::*;
     use crate::apply::Moment;
+    use crate::command::definition::Tagged;
     use crate::command::{Command, EndSession, OpenSession, Request};
     use crate::encoding::batch::BatchBuilder;
     use crate::encoding::batch::encode_tagged;
     use crate::encoding::conditions::Conditions;
-    use crate::encoding::tagged::Tagged;
     use crate::results::invalid::Invalid;
     use crate::results::outcome::{Answer, Outcome};
     use crate::sessions::session::Identity;

@@ -1,6 +1,6 @@
-//! The commands. Each file contains the arguments of one, what it does to the state, and its tests.
+//! The commands. Each file contains the arguments of one, its [definition], and its tests. `op.rs` lists them.
 //!
-//! A command never recognises its own retry, and one of the tree does not check its sender's ACLs. `apply` does both first.
+//! A command never recognises its own retry, and does not check what it states as its facts. `apply` does both first.
 //!
 //! # How a lock changes hands
 //!
@@ -21,6 +21,8 @@
 use serde::{Deserialize, Serialize};
 
 pub(crate) mod caller;
+pub(crate) mod definition;
+mod metering;
 mod session;
 mod set_contents;
 mod create_directory;
@@ -33,35 +35,53 @@ mod open_node;
 mod open_options;
 mod on_handle;
 mod txn;
-mod raise_version;
+pub(crate) mod raise_version;
+mod pass_time;
+mod keyspace;
 mod confirm_answers;
 mod declare_cache;
 mod lapse;
 mod spare;
 mod unused_service;
+mod note_members;
+mod note_progress;
+mod begin_timeline;
+mod lift_fence;
+mod set_capacity;
+mod moving;
 pub(crate) mod map_change;
 #[allow(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs, reason = "internal")]
 pub(crate) mod consul;
 
+pub use begin_timeline::BeginTimeline;
 pub use confirm_answers::ConfirmAnswers;
 pub use counter::{Increment, ResetCounter};
 pub use create_directory::CreateDirectory;
 pub use declare_cache::DeclareCache;
 pub use delete::{Delete, DeleteTree};
 pub use lapse::{RecordLapses, RevokeSession, is_revoked, lapse_of, lapses};
+pub use lift_fence::LiftFence;
 pub use lock::{Acquire, CancelAcquire, Release, SetSequencer};
+pub use moving::{Consequence, Move, MoveStep};
+pub use note_members::NoteMembers;
+pub use note_progress::NoteProgress;
 pub use on_handle::{OnHandle, Verb};
 pub use open_node::{CloseHandles, Creation, OpenNode, RevokeHandle};
-pub use open_options::OpenOption;
 pub use raise_version::RaiseVersion;
 pub use session::{EndSession, ExpireSession, OpenSession};
 pub use set_acl::{SetAcl, SetQuota};
+pub use set_capacity::SetCapacity;
 pub use set_contents::{MAX_CONTENTS_BYTES, SetContents};
 pub use spare::{SetSpare, spares, standbys};
 pub use txn::{Comparison, Guard, Txn, TxnOperation};
 pub use unused_service::{RemoveUnusedService, is_unused_service};
 
+use self::definition::{Context, Definition, Facts, respond};
+use self::metering::{check_work, metered};
+use self::pass_time::PassTime;
 use crate::keyspace::Call;
+use crate::names::path::Path;
+use crate::results::response::Response;
 use crate::sessions::session::Identity;
 
 /// A command and its sender. The cell executes it exactly once.
@@ -137,4 +157,59 @@ pub enum Command {
     Keyspace(Box<Call>),
     /// Allows a session to cache a subtree.
     DeclareCache(DeclareCache),
+}
+
+/// Passes each variant of [`Command`] on to the definition of its arguments.
+macro_rules! released_commands {
+    ($($variant:ident)*) => {
+        impl Command {
+            fn facts_of_variant(&self) -> Facts<'_> {
+                match self {
+                    $(Command::$variant(command) => command.facts(),)*
+                    Command::PassTime => PassTime.facts(),
+                }
+            }
+
+            fn apply_variant(self, context: Context<'_>) -> Response {
+                match self {
+                    $(Command::$variant(command) => respond(command, context),)*
+                    Command::PassTime => respond(PassTime, context),
+                }
+            }
+        }
+    };
+}
+
+released_commands! {
+    OpenSession EndSession ExpireSession SetContents CreateDirectory Delete Increment ResetCounter OpenNode CloseHandles RevokeHandle
+    Acquire CancelAcquire Release SetSequencer OnHandle SetAcl SetQuota DeleteTree Txn RaiseVersion
+    ConfirmAnswers Keyspace DeclareCache
+}
+
+impl Definition for Command {
+    fn facts(&self) -> Facts<'_> {
+        self.facts_of_variant()
+    }
+
+    fn apply(self, context: Context<'_>) -> Response {
+        // A transaction meters each of its operations, and an opening only its main part.
+        if matches!(self, Command::Txn(_) | Command::OpenNode(_)) {
+            return self.apply_variant(context);
+        }
+        check_work(context.state, self.creates_ancestors_of())?;
+        metered(context, |context| self.apply_variant(context))
+    }
+}
+
+impl Command {
+    /// The node whose missing ancestors a command would create.
+    fn creates_ancestors_of(&self) -> Option<&Path> {
+        match self {
+            Command::SetContents(SetContents { path, parents: true, .. })
+            | Command::CreateDirectory(CreateDirectory { path, parents: true })
+            | Command::Increment(Increment { path, create: true, .. })
+            | Command::ResetCounter(ResetCounter { path, create: true, .. }) => Some(path),
+            _ => None,
+        }
+    }
 }

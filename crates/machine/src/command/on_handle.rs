@@ -4,14 +4,12 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::command::caller::Caller;
+use crate::command::definition::{Context, Definition, Facts, Sender, Touches, Use};
 use crate::command::{Delete, Increment, ResetCounter, SetAcl, SetContents};
 use crate::names::id::HandleId;
 use crate::names::path::Path;
 use crate::names::principal::AclNames;
 use crate::results::outcome::Outcome;
-use crate::state::State;
-use crate::tree::event::Event;
 
 /// Executes an operation on a handle's node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,28 +64,41 @@ pub enum Verb {
 
 impl Verb {
     /// The rights were checked when the handle was opened.
-    fn apply(self, path: Path, state: &mut State, caller: &Caller, events: &mut Vec<Event>) -> Outcome {
+    fn apply(self, path: Path, context: Context<'_>) -> Outcome {
         match self {
             Verb::SetContents { contents, if_generation } => {
-                SetContents { path, contents, if_generation, parents: false }.apply(state, events)
+                SetContents { path, contents, if_generation, parents: false }.apply(context)
             }
             Verb::Increment { delta, floor, ceiling } => {
-                Increment { path, delta, create: false, floor, ceiling }.apply(&mut state.tree, events)
+                Increment { path, delta, create: false, floor, ceiling }.apply(context)
             }
             Verb::ResetCounter { value, expect } => {
-                ResetCounter { path, value, expect, create: false }.apply(&mut state.tree, events)
+                ResetCounter { path, value, expect, create: false }.apply(context)
             }
-            Verb::SetAcl { names, if_generation } => {
-                SetAcl { path, names, if_generation }.apply(state, events)
-            }
-            Verb::Delete { if_generation } => Delete { path, if_generation }.apply(state, caller, events),
+            Verb::SetAcl { names, if_generation } => SetAcl { path, names, if_generation }.apply(context),
+            Verb::Delete { if_generation } => Delete { path, if_generation }.apply(context),
         }
     }
 }
 
-impl OnHandle {
-    pub(crate) fn apply(self, state: &mut State, caller: &Caller, events: &mut Vec<Event>) -> Outcome {
-        let path = state.permit_verb(caller.session()?, &self)?.path.clone();
-        self.verb.apply(path, state, caller, events)
+impl Definition for OnHandle {
+    fn facts(&self) -> Facts<'_> {
+        let usage = match self.verb {
+            Verb::SetContents { .. } | Verb::Increment { .. } | Verb::ResetCounter { .. } => Use::Change,
+            Verb::SetAcl { .. } => Use::SetAcl,
+            Verb::Delete { .. } => Use::Delete,
+        };
+        Facts {
+            since: 1,
+            sender: Sender::Anybody,
+            touches: Touches::Handle(self.handle, usage),
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, context: Context<'_>) -> Outcome {
+        let path = context.state.permit_verb(context.caller.session()?, &self)?.path.clone();
+        self.verb.apply(path, context)
     }
 }

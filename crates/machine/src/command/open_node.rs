@@ -7,12 +7,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::command::MAX_CONTENTS_BYTES;
+use crate::command::definition::{Context, Definition, Facts, Sender, Touches, Use};
 use crate::limits::MAX_LOCK_DELAY_MS;
 use crate::names::id::{HandleId, SessionId};
 use crate::names::path::Path;
 use crate::names::principal::AclNames;
 use crate::results::invalid::Invalid;
 use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::results::response::Response;
 use crate::results::stat::NodeKind;
 use crate::sessions::handle::{Handle, Mode, Place};
 use crate::sessions::lock::ReleaseCause;
@@ -77,8 +79,39 @@ pub struct RevokeHandle {
     pub handle: HandleId,
 }
 
+impl Definition for OpenNode {
+    fn facts(&self) -> Facts<'_> {
+        let usage = match &self.create {
+            Some(creation) if creation.ephemeral || creation.acl.is_some() => Use::CreateSpecial,
+            Some(_) => Use::Change,
+            // The opening may also acquire the lock.
+            None if self.mode.write => Use::Change,
+            None if self.mode.change_acl => Use::OpenToSetAcl,
+            None => Use::Read,
+        };
+        // `open_handle` checks the rights that the mode needs.
+        Facts {
+            since: 1,
+            sender: Sender::Anybody,
+            touches: Touches::Node(&self.path, usage),
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, context: Context<'_>) -> Response {
+        self.open_with_options(context)
+    }
+}
+
 impl OpenNode {
-    pub(crate) fn apply(self, state: &mut State, session: SessionId, events: &mut Vec<Event>) -> Outcome {
+    /// Opens the handle, without the options.
+    pub(super) fn open_handle(
+        self,
+        state: &mut State,
+        session: SessionId,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
         self.check()?;
         self.check_within(state, session)?;
         state.check_room_for_handle(session)?;
@@ -178,8 +211,19 @@ impl OpenNode {
     }
 }
 
-impl CloseHandles {
-    pub(crate) fn apply(self, state: &mut State, session: SessionId, events: &mut Vec<Event>) -> Outcome {
+impl Definition for CloseHandles {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Anybody,
+            touches: Touches::Closing(&self.handles),
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, caller, events, .. }: Context<'_>) -> Outcome {
+        let session = caller.session()?;
         state.check_work(self.handles.len())?;
         state.check_leaving(session, self.handles.iter().copied())?;
         state.count_work(self.handles.len());
@@ -191,8 +235,18 @@ impl CloseHandles {
     }
 }
 
-impl RevokeHandle {
-    pub(crate) fn apply(self, state: &mut State, events: &mut Vec<Event>) -> Outcome {
+impl Definition for RevokeHandle {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Replica,
+            touches: Touches::Closing(std::slice::from_ref(&self.handle)),
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, events, .. }: Context<'_>) -> Outcome {
         let (session, handle) = (self.session, self.handle);
         let found = Arc::clone(state.handles.find(session, handle)?);
         if !state.allows(session, &found) {

@@ -1,40 +1,56 @@
 //! What an opening does besides what the released [`OpenNode`] can say (guarantees L-12, N-4).
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
+use crate::command::Acquire;
 use crate::command::OpenNode;
+use crate::command::definition::{Context, Definition};
+use crate::command::metering::{check_work, metered};
 use crate::names::path::Path;
 use crate::names::principal::Principal;
+use crate::results::outcome::Answer;
 use crate::results::outcome::Refusal;
+use crate::results::reply::{Opened, Reply};
+use crate::results::response::Response;
 use crate::sessions::handle::{MAX_OWNER_BYTES, MAX_PERMITS};
 use crate::sessions::lock::HandleKey;
+use crate::sessions::open_option::OpenOption;
 use crate::state::State;
+use crate::state::counts::has_moved;
 
-/// An option of an opening. A new one goes last, because the order is part of the durable format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum OpenOption {
-    /// Also acquire the lock if it is free.
-    Acquire {
-        /// Whether to share it.
-        shared: bool,
-    },
-    /// The directories that are created for an ephemeral node are ephemeral too.
-    EphemeralParents,
-    /// While the handle is open, at most so many handles share the lock.
-    Permits(NonZeroU32),
-    /// Which user of the session the handle is for.
-    Owner(Arc<str>),
+impl OpenNode {
+    /// Opens a handle, and does what the options say.
+    pub(super) fn open_with_options(mut self, mut context: Context<'_>) -> Response {
+        let Context { caller, options, .. } = context;
+        options.iter().try_for_each(|option| option.check(context.state, &self, &caller.principal))?;
+        let mut acquire = options.iter().find_map(OpenOption::acquires);
+        if let Some(shared) = self.acquires().filter(|_| context.state.rules.opens_with_lock()) {
+            acquire = Some(shared);
+            self.within = None;
+        }
+        let has_moved = has_moved(context.state, &self.path);
+        let first_new = context.state.tree.instances + 1;
+
+        let makes_parents = self.create.as_ref().is_some_and(|creation| creation.parents);
+        check_work(context.state, makes_parents.then_some(&self.path))?;
+        let reply = metered(context.part(), |Context { state, events, .. }| {
+            Ok(self.open_handle(state, caller.session()?, events)?.into())
+        })?;
+        let Reply::Plain(Answer::NodeOpened { handle, instance, created }) = reply else { return Ok(reply) };
+        let session = caller.session()?;
+        options.iter().for_each(|option| option.apply(context.state, (session, handle), first_new));
+        // The client learns why it cannot have the lock when it asks for it again.
+        let acquired =
+            acquire.and_then(|shared| match (Acquire { handle, shared, wait: false }).apply(context) {
+                Ok(Reply::Plain(Answer::LockAcquired { generation, shared })) => Some((generation, shared)),
+                _ => None,
+            });
+        Ok(Reply::Opened(Opened { handle, instance, created, acquired, has_moved }))
+    }
 }
 
 impl OpenOption {
-    /// An opening has no more options than there are variants.
-    pub(crate) const KINDS: usize = 4;
-
-    pub(crate) fn check(&self, state: &State, open: &OpenNode, principal: &Principal) -> Result<(), Refusal> {
+    fn check(&self, state: &State, open: &OpenNode, principal: &Principal) -> Result<(), Refusal> {
         let why = match self {
             OpenOption::Owner(owner) if owner.len() > MAX_OWNER_BYTES => {
                 format!("the owner of a lock can have at most {MAX_OWNER_BYTES} bytes")
@@ -60,7 +76,7 @@ impl OpenOption {
     }
 
     /// Applies it to a new handle. The nodes that the opening has created have instances from `first_new` on.
-    pub(crate) fn apply(&self, state: &mut State, who: HandleKey, first_new: u64) {
+    fn apply(&self, state: &mut State, who: HandleKey, first_new: u64) {
         let Some(handle) = state.handles.table.get(&who).map(Arc::clone) else { return };
         match self {
             OpenOption::EphemeralParents
@@ -80,15 +96,12 @@ impl OpenOption {
             OpenOption::Acquire { .. } | OpenOption::EphemeralParents => {}
         }
     }
-
-    /// Whether the lock is to be shared, if it is to be acquired.
-    pub fn acquires(&self) -> Option<bool> {
-        if let OpenOption::Acquire { shared } = self { Some(*shared) } else { None }
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::num::NonZeroU32;
+
     use super::*;
     use crate::command::{Command, Creation, Request};
     use crate::encoding::batch::{BatchBuilder, LogEntry};
@@ -112,8 +125,7 @@ mod tests {
         let (mut batch, mut snapshot) = (BatchBuilder::new(), Vec::new());
         batch.push_encoded(&request.encode_with(&conditions).unwrap()).unwrap();
         let entry = LogEntry::decode(&batch.finish(cell.moment.time_ms)).unwrap();
-        let mut responses =
-            crate::apply::respond(&mut cell.state, entry, 1, &mut cell.events, &mut Default::default());
+        let mut responses = crate::apply::apply(&mut cell.state, entry, 1, &mut Default::default());
         cell.state.write_snapshot(&mut snapshot).unwrap();
         cell.state = State::read_snapshot(&mut &snapshot[..]).unwrap();
         if let Ok(Reply::Opened(opened)) = responses.remove(0) { Some(opened.handle) } else { None }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::command::definition::{Context, Definition, Facts, Sender, Tagged, Touches};
 use crate::keyspace::KeyRange;
 use crate::limits::MAX_QUOTAS;
 use crate::names::store::Store;
@@ -45,17 +46,27 @@ pub fn quotas(state: &State, store: Store) -> Box<dyn Iterator<Item = (&[u8], Qu
     )
 }
 
-impl SetPrefixQuota {
-    /// The commands that would set the quotas which a state has, each with what it has counted.
-    pub(crate) fn all_of(state: &State) -> impl Iterator<Item = (SetPrefixQuota, Usage)> {
-        [Store::Etcd, Store::Consul].into_iter().flat_map(|store| {
-            quotas(state, store).map(move |(prefix, quota, used)| {
-                (SetPrefixQuota { store, prefix: prefix.to_vec().into(), quota }, used)
-            })
-        })
+impl Tagged for SetPrefixQuota {
+    const TAG: u32 = 11;
+    const MAY_BE_LARGE: bool = false;
+
+    fn without_secret(self) -> Option<Self> {
+        None
+    }
+}
+
+impl Definition for SetPrefixQuota {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 8,
+            sender: Sender::Replica,
+            touches: Touches::Nothing,
+            takes_long: true,
+            is_remedy: true,
+        }
     }
 
-    pub(crate) fn apply(self, state: &mut State) -> Result<(), Refusal> {
+    fn apply(self, Context { state, .. }: Context<'_>) -> Result<(), Refusal> {
         if self.prefix.len() > MAX_PREFIX_BYTES {
             return Err(Refusal::invalid(format!(
                 "the prefix of a quota can have at most {MAX_PREFIX_BYTES} bytes"
@@ -65,6 +76,17 @@ impl SetPrefixQuota {
             return Err(Refusal::Invalid(Invalid::TooManyQuotas));
         }
         self.insert(state)
+    }
+}
+
+impl SetPrefixQuota {
+    /// The commands that would set the quotas which a state has, each with what it has counted.
+    pub(crate) fn all_of(state: &State) -> impl Iterator<Item = (SetPrefixQuota, Usage)> {
+        [Store::Etcd, Store::Consul].into_iter().flat_map(|store| {
+            quotas(state, store).map(move |(prefix, quota, used)| {
+                (SetPrefixQuota { store, prefix: prefix.to_vec().into(), quota }, used)
+            })
+        })
     }
 
     pub(crate) fn insert(self, state: &mut State) -> Result<(), Refusal> {
@@ -145,9 +167,12 @@ mod tests {
     }
 
     fn limit(state: &mut State, prefix: &'static str, nodes: Option<u64>, bytes: Option<u64>) {
-        SetPrefixQuota { store: Store::Etcd, prefix: prefix.into(), quota: Quota { nodes, bytes } }
-            .apply(state)
-            .unwrap();
+        crate::testing::execute(
+            state,
+            None,
+            SetPrefixQuota { store: Store::Etcd, prefix: prefix.into(), quota: Quota { nodes, bytes } },
+        )
+        .unwrap();
     }
 
     #[test]

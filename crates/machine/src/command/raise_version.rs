@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::command::definition::{Context, Definition, Facts, Sender, Touches};
 use crate::names::history::History;
 use crate::results::invalid::Invalid;
 use crate::results::outcome::{Answer, Outcome, Refusal};
 use crate::rules::{NEWEST_VERSION, Rules};
-use crate::state::State;
 
 /// Raises the cell version, beginning within this entry. The leader sends it once every member supports the
 /// version: a replica that does not cannot read the entry, and stops.
@@ -18,23 +18,18 @@ pub struct RaiseVersion {
     pub to: u32,
 }
 
-impl RaiseVersion {
-    /// Also gives the history of the cell this id, unless it has one.
-    pub(crate) fn apply_with_history(self, id: u64, state: &mut State) -> Outcome {
-        let answer = self.apply(state)?;
-        if state.history.id == 0 {
-            let began_empty = state.revision() == 0 && state.keyspace.store.revision == 1;
-            state.history = History { id, began_empty };
+impl Definition for RaiseVersion {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Replica,
+            touches: Touches::Nothing,
+            takes_long: false,
+            is_remedy: false,
         }
-        Ok(answer)
     }
 
-    /// Whether this program supports the version.
-    pub(crate) fn is_known(self) -> bool {
-        Rules::of(NEWEST_VERSION).includes(self.to)
-    }
-
-    pub(crate) fn apply(self, state: &mut State) -> Outcome {
+    fn apply(self, Context { state, .. }: Context<'_>) -> Outcome {
         if !self.is_known() {
             return Err(Refusal::Invalid(Invalid::UnknownRules { known: NEWEST_VERSION, to: self.to }));
         }
@@ -55,6 +50,36 @@ impl RaiseVersion {
     }
 }
 
+impl RaiseVersion {
+    /// Whether this program supports the version.
+    pub(crate) fn is_known(self) -> bool {
+        Rules::of(NEWEST_VERSION).includes(self.to)
+    }
+}
+
+/// Raises the version, and gives the cell's history this id unless it has one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NameHistory {
+    pub(crate) raise: RaiseVersion,
+    pub(crate) id: u64,
+}
+
+impl Definition for NameHistory {
+    fn facts(&self) -> Facts<'_> {
+        self.raise.facts()
+    }
+
+    fn apply(self, mut context: Context<'_>) -> Outcome {
+        let answer = self.raise.apply(context.part())?;
+        let state = context.state;
+        if state.history.id == 0 {
+            let began_empty = state.revision() == 0 && state.keyspace.store.revision == 1;
+            state.history = History { id: self.id, began_empty };
+        }
+        Ok(answer)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -62,6 +87,7 @@ mod tests {
     use crate::encoding::batch::{Batch, BatchBuilder, BatchError};
     use crate::rules::OLDEST_VERSION;
     use crate::sessions::session::Identity;
+    use crate::state::State;
     use crate::testing::*;
 
     fn raise(to: u32) -> Command {

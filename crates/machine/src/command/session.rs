@@ -5,9 +5,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::command::definition::{Context, Definition, Facts, Sender, Touches};
 use crate::limits::{MAX_CLIENT_BYTES, MAX_LEASE_MS, MIN_LEASE_MS};
 use crate::names::id::{HandleId, SessionId};
-use crate::names::principal::Principal;
 use crate::results::invalid::Invalid;
 use crate::results::outcome::{Answer, Outcome, Refusal};
 use crate::sessions::lock::ReleaseCause;
@@ -56,8 +56,19 @@ pub struct ExpireSession {
     pub term: u64,
 }
 
-impl OpenSession {
-    pub(crate) fn apply(self, state: &mut State, principal: &Principal) -> Outcome {
+impl Definition for OpenSession {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Sessionless,
+            touches: Touches::Nothing,
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, caller, .. }: Context<'_>) -> Outcome {
+        let principal = &caller.principal;
         self.check()?;
         let sessions = state.session_count();
         if state.is_crowded()
@@ -77,7 +88,9 @@ impl OpenSession {
         let session = state.sessions.open(session, state.rules)?;
         Ok(Answer::SessionOpened { session, lease_ms: self.lease_ms })
     }
+}
 
+impl OpenSession {
     fn check(&self) -> Result<(), Refusal> {
         if !(MIN_LEASE_MS..=MAX_LEASE_MS).contains(&self.lease_ms) {
             return Err(Refusal::Invalid(Invalid::Lease(self.lease_ms)));
@@ -89,15 +102,35 @@ impl OpenSession {
     }
 }
 
-impl EndSession {
-    pub(crate) fn apply(self, state: &mut State, events: &mut Vec<Event>) -> Outcome {
+impl Definition for EndSession {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Session(self.session),
+            touches: Touches::AllHandles,
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, events, .. }: Context<'_>) -> Outcome {
         state.end_session(self.session, ReleaseCause::Voluntary, events)?;
         Ok(Answer::SessionEnded)
     }
 }
 
-impl ExpireSession {
-    pub(crate) fn apply(self, state: &mut State, events: &mut Vec<Event>) -> Outcome {
+impl Definition for ExpireSession {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Replica,
+            touches: Touches::AllHandles,
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, events, .. }: Context<'_>) -> Outcome {
         if self.term < state.highest_term {
             return Err(Refusal::Deposed {
                 session: self.session,

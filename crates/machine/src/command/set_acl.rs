@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::command::definition::{Context, Definition, Facts, Sender, Touches, Use};
 use crate::consul::folder_of;
 use crate::limits::MAX_COUNTED;
 use crate::names::path::Path;
 use crate::names::principal::AclNames;
 use crate::results::invalid::Invalid;
 use crate::results::outcome::{Answer, Outcome, Refusal};
-use crate::state::State;
 use crate::tree::event::{Change, Event};
 use crate::tree::quota::Quota;
 
@@ -35,8 +35,18 @@ pub struct SetQuota {
     pub quota: Quota,
 }
 
-impl SetAcl {
-    pub(crate) fn apply(self, state: &mut State, events: &mut Vec<Event>) -> Outcome {
+impl Definition for SetAcl {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Manager(&self.path, Some(&self.names)),
+            touches: Touches::Node(&self.path, Use::SetAcl),
+            takes_long: false,
+            is_remedy: true,
+        }
+    }
+
+    fn apply(self, Context { state, events, .. }: Context<'_>) -> Outcome {
         self.names.check()?;
         let current = state.tree.find(&self.path)?.acl_generation;
         if self.if_generation.is_some_and(|wanted| wanted != current) {
@@ -49,8 +59,18 @@ impl SetAcl {
     }
 }
 
-impl SetQuota {
-    pub(crate) fn apply(self, state: &mut State) -> Outcome {
+impl Definition for SetQuota {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Manager(&self.path, None),
+            touches: Touches::Node(&self.path, Use::SetQuota),
+            takes_long: false,
+            is_remedy: true,
+        }
+    }
+
+    fn apply(self, Context { state, .. }: Context<'_>) -> Outcome {
         let is_new = self.quota != Quota::default() && !state.tree.quotas.table.contains_key(&self.path);
         if let Some(folder) = folder_of(&self.path)
             .filter(|_| is_new && state.consul.is_some() && state.rules.has_prefix_quotas())

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::cell::LazyCell;
 use std::sync::Arc;
 
+use crate::command::definition::{Context, Definition, Facts, Sender, Touches, Use};
 use crate::names::path::Path;
 use crate::planted::{self, Bug};
 use crate::results::outcome::{Answer, Outcome, Refusal};
@@ -34,8 +35,25 @@ pub struct SetContents {
     pub parents: bool,
 }
 
+impl Definition for SetContents {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Writer(&self.path),
+            touches: Touches::Node(&self.path, Use::Change),
+            takes_long: false,
+            is_remedy: Claim::of(&self.path, false) >= Claim::Access,
+        }
+    }
+
+    fn apply(self, Context { state, events, .. }: Context<'_>) -> Outcome {
+        self.write(state, events)
+    }
+}
+
 impl SetContents {
-    pub(crate) fn apply(self, state: &mut State, events: &mut Vec<Event>) -> Outcome {
+    /// A restore also writes a file, outside any request.
+    pub(crate) fn write(self, state: &mut State, events: &mut Vec<Event>) -> Outcome {
         let (claim_for, tree) = (state.tree.claims(), &mut state.tree);
         if self.contents.len() > MAX_CONTENTS_BYTES {
             return Err(Refusal::TooLarge {

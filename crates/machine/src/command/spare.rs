@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::command::definition::{Context, Definition, Facts, Sender, Tagged, Touches};
+use crate::results::outcome::Refusal;
 use crate::state::{Standby, State};
 
 /// Gives a member a role, or ends that.
@@ -14,10 +16,30 @@ pub struct SetSpare {
     pub role: Option<Standby>,
 }
 
-impl SetSpare {
-    pub(crate) fn apply(self, state: &mut State) {
+impl Tagged for SetSpare {
+    const TAG: u32 = 4;
+    const MAY_BE_LARGE: bool = false;
+
+    fn without_secret(self) -> Option<Self> {
+        None
+    }
+}
+
+impl Definition for SetSpare {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 6,
+            sender: Sender::Replica,
+            touches: Touches::Nothing,
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, .. }: Context<'_>) -> Result<(), Refusal> {
         state.spares.retain(|(other, _)| *other != self.replica);
         state.spares.extend(self.role.map(|role| (self.replica, role)));
+        Ok(())
     }
 }
 
@@ -40,7 +62,12 @@ mod tests {
     fn spares_survive_a_snapshot_but_not_a_restore() {
         let mut state = Cell::newest().state;
         for (replica, is_spare) in [(4, true), (5, true), (5, true), (6, true), (4, false)] {
-            SetSpare { replica, role: is_spare.then_some(Standby::Spare) }.apply(&mut state);
+            crate::testing::execute(
+                &mut state,
+                None,
+                SetSpare { replica, role: is_spare.then_some(Standby::Spare) },
+            )
+            .unwrap();
         }
         let mut bytes = Vec::new();
         state.write_snapshot(&mut bytes).unwrap();

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::caller::Caller;
+use crate::command::definition::{Context, Definition, Facts, Nodes, Sender, Touches, Use};
 use crate::command::{
     Command, CreateDirectory, Delete, DeleteTree, Increment, ResetCounter, SetAcl, SetContents,
 };
@@ -14,8 +14,8 @@ use crate::names::sequencer::Sequencer;
 use crate::planted::{self, Bug};
 use crate::results::invalid::{Invalid, TxnPart};
 use crate::results::outcome::{Answer, Outcome, Refusal};
+use crate::results::response::Response;
 use crate::state::State;
-use crate::tree::event::Event;
 
 /// Executes the operations of `then` if all guards hold, and those of `otherwise` if not. If one of them is
 /// refused, none takes effect. All changes have the same revision.
@@ -127,8 +127,21 @@ impl Guard {
     }
 }
 
-impl Txn {
-    pub(crate) fn apply(self, state: &mut State, caller: &Caller, events: &mut Vec<Event>) -> Outcome {
+impl Definition for Txn {
+    fn facts(&self) -> Facts<'_> {
+        // The right to each operation depends on what those before it have done, so `apply` checks it.
+        Facts {
+            since: 1,
+            sender: Sender::Anybody,
+            touches: Touches::Several(self),
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, mut context: Context<'_>) -> Outcome {
+        let Context { caller, .. } = context;
+        let state = &mut *context.state;
         self.check()?;
         let permissions = state.permissions_of_command(&caller.principal);
         self.guards.iter().try_for_each(|guard| permissions.permit_guard(guard))?;
@@ -139,14 +152,16 @@ impl Txn {
         if work_left > 0 {
             state.work_left = usize::MAX;
         }
-        let outcome = carry_out(operations, state, caller, events);
+        let outcome = apply_all(operations, context.part());
         if work_left > 0 {
-            let steps = usize::MAX - state.work_left;
-            state.work_left = work_left.saturating_sub(steps);
+            let steps = usize::MAX - context.state.work_left;
+            context.state.work_left = work_left.saturating_sub(steps);
         }
         outcome.map(|answers| Answer::Txn { held, answers })
     }
+}
 
+impl Txn {
     fn check(&self) -> Result<(), Refusal> {
         let lists = [
             (TxnPart::Guards, self.guards.len()),
@@ -161,32 +176,58 @@ impl Txn {
 }
 
 /// Does all operations, or none.
-fn carry_out(
-    operations: Vec<TxnOperation>,
-    state: &mut State,
-    caller: &Caller,
-    events: &mut Vec<Event>,
-) -> Result<Vec<Answer>, Refusal> {
-    let (before, told) = (state.clone(), events.len());
-    let caller = if state.rules.empties_after_transactions() { caller.in_txn() } else { caller.clone() };
+fn apply_all(operations: Vec<TxnOperation>, mut context: Context<'_>) -> Result<Vec<Answer>, Refusal> {
+    let before = context.state.clone();
+    let told = context.events.len();
+    let caller = if before.rules.empties_after_transactions() {
+        context.caller.in_txn()
+    } else {
+        context.caller.clone()
+    };
     let mut answers = Vec::with_capacity(operations.len());
     for (part, operation) in (0..).zip(operations) {
-        match state.carry_out_part(operation.command(), &caller, events) {
-            Ok(answer) => answers.push(answer),
+        match apply_one(operation.command(), Context { caller: &caller, ..context.part() }) {
+            Ok(reply) => answers.push(reply.into()),
             Err(why) => {
                 if !planted::is(Bug::TxnHalfDone) {
                     // The work took time, although its result is discarded.
-                    let work_left = state.work_left;
-                    *state = before;
-                    state.work_left = work_left;
-                    events.truncate(told);
+                    *context.state = State { work_left: context.state.work_left, ..before };
+                    context.events.truncate(told);
                 }
-                return Err(Refusal::TxnRefused { part, why: Box::new(why) });
+                return Err(Refusal::TxnRefused { part, why: Box::new(why.into()) });
             }
         }
     }
-    caller.end_txn(state, events);
+    caller.end_txn(context.state, context.events);
     Ok(answers)
+}
+
+fn apply_one(command: Command, context: Context<'_>) -> Response {
+    context.state.permissions_of_command(&context.caller.principal).permit_sender(command.facts().sender)?;
+    command.apply(context)
+}
+
+impl Nodes for Txn {
+    fn nodes(&self) -> Vec<(Path, Use)> {
+        let guards = self.guards.iter().filter_map(|guard| match guard {
+            Guard::Exists(path)
+            | Guard::Absent(path)
+            | Guard::Generation(path, _)
+            | Guard::Counter(path, ..) => Some((path, Use::Read)),
+            // It names a lock of this cell, and is false if that has moved.
+            Guard::Held(_) => None,
+        });
+        let operations = self.then.iter().chain(&self.otherwise).map(|operation| match operation {
+            TxnOperation::SetContents(set) => (&set.path, Use::Change),
+            TxnOperation::CreateDirectory(create) => (&create.path, Use::Change),
+            TxnOperation::Increment(increment) => (&increment.path, Use::Change),
+            TxnOperation::ResetCounter(reset) => (&reset.path, Use::Change),
+            TxnOperation::Delete(delete) => (&delete.path, Use::Delete),
+            TxnOperation::DeleteTree(delete) => (&delete.path, Use::Delete),
+            TxnOperation::SetAcl(set) => (&set.path, Use::SetAcl),
+        });
+        guards.chain(operations).map(|(path, usage)| (path.clone(), usage)).collect()
+    }
 }
 
 #[cfg(test)]

@@ -2,12 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::caller::Caller;
-use crate::command::{Command, Delete};
+use crate::command::Delete;
+use crate::command::definition::{Context, Definition, Facts, Sender, Tagged, Touches, Use};
 use crate::names::path::Path;
 use crate::results::outcome::Refusal;
 use crate::state::State;
-use crate::tree::event::Event;
 use crate::tree::node::{Kind, Node};
 
 /// The leader proposes it. Unlike a deletion, it spares a directory that has got ACLs or a quota in the meantime.
@@ -29,24 +28,29 @@ pub fn is_unused_service(state: &State, directory: &Path) -> bool {
         && state.lock(directory).is_none()
 }
 
-impl RemoveUnusedService {
-    fn deletion(&self) -> Delete {
-        Delete { path: self.directory.clone(), if_generation: None }
+impl Tagged for RemoveUnusedService {
+    const TAG: u32 = 12;
+    const MAY_BE_LARGE: bool = false;
+
+    fn without_secret(self) -> Option<Self> {
+        None
+    }
+}
+
+impl Definition for RemoveUnusedService {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 8,
+            sender: Sender::Replica,
+            touches: Touches::Node(&self.directory, Use::Delete),
+            takes_long: false,
+            is_remedy: false,
+        }
     }
 
-    /// The plain command that changes the same nodes.
-    pub(crate) fn command(&self) -> Command {
-        Command::Delete(self.deletion())
-    }
-
-    pub(crate) fn apply(
-        &self,
-        state: &mut State,
-        caller: &Caller,
-        events: &mut Vec<Event>,
-    ) -> Result<(), Refusal> {
-        if is_unused_service(state, &self.directory) {
-            self.deletion().apply(state, caller, events)?;
+    fn apply(self, context: Context<'_>) -> Result<(), Refusal> {
+        if is_unused_service(context.state, &self.directory) {
+            Delete { path: self.directory, if_generation: None }.apply(context)?;
         }
         Ok(())
     }
@@ -55,6 +59,7 @@ impl RemoveUnusedService {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::Command;
     use crate::command::SetQuota;
     use crate::encoding::batch::{BatchBuilder, decode_touching, encode_tagged};
     use crate::encoding::conditions::Conditions;

@@ -14,17 +14,18 @@
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::command::{Command, MAX_CONTENTS_BYTES, OpenOption, Request};
+use crate::command::definition::{Sender, Tagged, Touches};
+use crate::command::{Command, Delete, MAX_CONTENTS_BYTES, NoteMembers, Request};
 use crate::encoding::conditions::Conditions;
-use crate::encoding::tagged::{self, Tagged};
+use crate::encoding::tagged;
 use crate::keyspace::{MAX_LARGE_CALL_BYTES, Operation};
 use crate::names::principal::Principal;
 use crate::op::Op;
 use crate::results::outcome::Outcome;
 use crate::results::response::{Response, Stored};
 use crate::rules::NEWEST_VERSION;
+use crate::sessions::open_option::OpenOption;
 use crate::sessions::session::Identity;
-use crate::state::NoteMembers;
 
 /// Maximum size of a batch of several requests in bytes.
 pub const MAX_BATCH_BYTES: usize = 1024 * 1024;
@@ -214,14 +215,14 @@ impl Request {
 
 /// Encodes a request with a tagged command for [`BatchBuilder::push_encoded`]. Only [`LogEntry::decode`] decodes a batch
 /// that contains one. Do not propose it before the cell has the version of the command: older replicas would stop.
-pub fn encode_tagged(
+pub fn encode_tagged<T: Tagged>(
     identity: &Identity,
-    command: &impl Tagged,
+    command: &T,
     conditions: &Conditions,
 ) -> Result<Vec<u8>, BatchError> {
     let encoded = tagged::encode(identity, command).map_err(|why| BatchError::Encoding { why })?;
     let encoded = with_conditions(encoded, conditions)?;
-    check_length_of(tagged::is_large(command), encoded.len())?;
+    check_length_of(T::MAY_BE_LARGE, encoded.len())?;
     Ok(encoded)
 }
 
@@ -232,7 +233,7 @@ fn encode_exactly(value: &impl serde::Serialize) -> Result<Vec<u8>, BatchError> 
     postcard::to_io(value, Vec::with_capacity(length)).map_err(encoding)
 }
 
-fn with_conditions(mut request: Vec<u8>, conditions: &Conditions) -> Result<Vec<u8>, BatchError> {
+pub(crate) fn with_conditions(mut request: Vec<u8>, conditions: &Conditions) -> Result<Vec<u8>, BatchError> {
     if *conditions != (Conditions { opening: conditions.opening.clone(), ..Conditions::NONE }) {
         request = postcard::to_extend(&(CONDITIONS_FOLLOW, conditions), request).map_err(encoding)?;
     }
@@ -414,36 +415,28 @@ pub fn decode_requests(count: usize, requests: &[u8]) -> Result<Vec<Request>, Ba
         .collect()
 }
 
-/// The same for the leader of caches. It leaves out the tagged commands that change no node.
+/// Decodes such a sequence for the leader of caches, which takes only a [`Request`]. A tagged command is replaced by a released one
+/// that touches at least the same nodes, or is left out if it touches none.
 pub fn decode_touching(count: usize, requests: &[u8]) -> Result<Vec<Request>, BatchError> {
     let mut touching = Vec::with_capacity(count);
     for (index, framed) in run(count, requests)?.into_iter().enumerate() {
         let Decoded { request, tagged, .. } = Decoded::new(framed, index)?;
-        match tagged.as_deref() {
-            None => touching.push(request),
-            Some(Op::Consul(call)) => {
-                if let crate::consul::Operation::Edit(edit) = &call.operation {
-                    touching.push(Request { command: edit.command(), ..request });
-                }
-            }
-            Some(Op::RemoveUnusedService(remove)) => {
-                let identity = Identity::sessionless(Principal::superuser(), None);
-                touching.push(Request { identity, command: remove.command() });
-            }
-            Some(
-                Op::SetCapacity(_)
-                | Op::RevokeSession(_)
-                | Op::RecordLapses(_)
-                | Op::BeginTimeline(_)
-                | Op::SetSpare(_)
-                | Op::NoteMembers(_)
-                | Op::SetPrefixQuota(_)
-                | Op::NoteProgress(_)
-                | Op::Move(_)
-                | Op::LiftFence(_),
-            ) => {}
-            Some(_) => return Err(BatchError::BadRequest { index, why: "caches do not know it".to_owned() }),
-        }
+        let Some(facts) = tagged.as_deref().map(Op::facts) else {
+            touching.push(request);
+            continue;
+        };
+        let command = match facts.touches {
+            Touches::Nothing => continue,
+            Touches::Catalog(edit) => edit.command(),
+            Touches::Node(path, _) => Command::Delete(Delete { path: path.clone(), if_generation: None }),
+            _ => return Err(BatchError::BadRequest { index, why: "caches do not know it".to_owned() }),
+        };
+        // Caches are not disturbed for a sender without the right, but a replica needs none.
+        let identity = match facts.sender {
+            Sender::Replica => Identity::sessionless(Principal::superuser(), None),
+            _ => request.identity,
+        };
+        touching.push(Request { identity, command });
     }
     Ok(touching)
 }
@@ -546,7 +539,7 @@ impl Decoded {
         }
         check_rules(&request, index)?;
         let has_keys = matches!(request.command, Command::Keyspace(_))
-            || matches!(tagged.as_deref(), Some(Op::Move(_) | Op::Consul(_)));
+            || tagged.as_deref().is_some_and(Op::may_be_large);
         check_length_of(has_keys, encoded.len())?;
         Ok(Decoded { request, conditions, tagged })
     }

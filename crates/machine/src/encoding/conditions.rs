@@ -5,17 +5,21 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::command::Command;
 use crate::command::caller::Caller;
-use crate::command::{Command, OpenOption};
-use crate::encoding::disguise::{decode_step, encode_step, step_key};
+use crate::command::definition::Sender;
 use crate::names::id::SessionId;
 use crate::names::path::Path;
 use crate::names::principal::Principal;
 use crate::op::Op;
 use crate::permissions::ownership::check_mounted;
+use crate::results::outcome::Answer;
 use crate::results::outcome::Refusal;
 use crate::results::rejection::Rejection;
+use crate::results::reply::Reply;
+use crate::results::response::Response;
 use crate::sessions::idempotency::{KeptAnswer, MAX_KEYS_BYTES};
+use crate::sessions::open_option::OpenOption;
 use crate::state::State;
 
 /// How long the last step on a subject is remembered: longer than any request lasts.
@@ -141,27 +145,17 @@ impl State {
         caller: &Caller,
     ) -> Result<(), Rejection> {
         match op {
-            Op::Plain(_) | Op::WriteMap(_) => {
+            // These name no node that the other conditions could be about.
+            Op::Mirror(_) | Op::MalformedMirror(_) | Op::Consul(_) => {
+                self.check_token(conditions, &caller.principal)
+            }
+            // A replica sends its own commands for no client. Only the released ones have ever looked at conditions.
+            _ if !matches!(op, Op::Plain(_)) && matches!(op.facts().sender, Sender::Replica) => Ok(()),
+            _ => {
                 self.check_token(conditions, &caller.principal)?;
                 conditions.mounted.iter().try_for_each(|path| check_mounted(self, path))?;
                 Ok(self.check_created_by(conditions, op, caller)?)
             }
-            Op::Mirror(_) | Op::MalformedMirror | Op::Consul(_) => {
-                self.check_token(conditions, &caller.principal)
-            }
-            // The leader sends these for no client.
-            Op::SetCapacity(_)
-            | Op::NameHistory { .. }
-            | Op::RevokeSession(_)
-            | Op::RecordLapses(_)
-            | Op::BeginTimeline(_)
-            | Op::SetSpare(_)
-            | Op::NoteMembers(_)
-            | Op::SetPrefixQuota(_)
-            | Op::RemoveUnusedService(_)
-            | Op::NoteProgress(_)
-            | Op::Move(_)
-            | Op::LiftFence(_) => Ok(()),
         }
     }
 
@@ -175,6 +169,22 @@ impl State {
         let current = if is_acl { node.acl_generation } else { node.content_generation };
         Err(Refusal::GenerationMismatch { path: path.clone(), current })
     }
+}
+
+// The number of a session's last step is kept like the answer for an idempotency key.
+
+/// Callers cannot choose this prefix.
+pub(crate) fn step_key(session: SessionId, subject: u64) -> Vec<u8> {
+    [&b"step:"[..], &session.0.to_le_bytes(), &subject.to_le_bytes()].concat()
+}
+
+pub(crate) fn encode_step(number: u64) -> Response {
+    Ok(Reply::Plain(Answer::Deleted { revision: number }))
+}
+
+pub(crate) fn decode_step(kept: &Response) -> Option<u64> {
+    let Ok(Reply::Plain(Answer::Deleted { revision: number })) = kept else { return None };
+    Some(*number)
 }
 
 #[cfg(test)]
@@ -205,7 +215,7 @@ mod tests {
             let (path, contents) = (path("/acl/revoked-tokens"), contents.into());
             let revoke = SetContents { path, contents, if_generation: None, parents: true };
             cell.run(Command::SetContents(revoke)).unwrap();
-            let refused = Err(Refusal::invalid(crate::encoding::disguise::TOKEN_REVOKED));
+            let refused = Err(Refusal::invalid(crate::compat::disguise::TOKEN_REVOKED));
             assert_eq!(apply(&mut cell, Identity::Anonymous, increment("/n", 1), with(0xab)), refused);
             assert_eq!(apply(&mut cell, Identity::Anonymous, open_session(5_000), with(0xab)), refused);
             assert_eq!(apply(&mut cell, key("k"), increment("/n", 1), with(0xab)), first);

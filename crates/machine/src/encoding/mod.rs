@@ -2,7 +2,6 @@
 //!
 //! Nothing here opens a file or executes a command. Bytes that a release has written never change their meaning.
 
-pub(crate) mod disguise;
 pub(crate) mod tagged;
 pub(crate) mod conditions;
 pub(crate) mod batch;

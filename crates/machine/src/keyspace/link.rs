@@ -48,6 +48,11 @@ pub struct Link {
 }
 
 impl Link {
+    /// The record at the beginning of a phase, which has a new turn.
+    pub(crate) fn entered(self, phase: Phase) -> Link {
+        Link { phase, turn: self.turn.wrapping_add(1), why: None, trouble: None, ..self }
+    }
+
     /// Drops the addresses of members that have left, and adds those of new ones.
     pub(crate) fn follow_members(&mut self, advertised: Vec<String>) {
         let stays = |it: &&String| advertised.contains(it) || !self.advertised.contains(it);

@@ -8,7 +8,7 @@ use super::{MAX_MIRRORS, MAX_SCOPE_BYTES};
 use crate::cells::embargoes::HISTORY_DELAY_MS;
 use crate::cells::map::is_always_own;
 use crate::cells::mirrors::{Mirror, Pause};
-use crate::command::{Command, CreateDirectory};
+use crate::command::definition::Sender;
 use crate::keyspace::{Effects, KeyRange};
 use crate::names::path::Path;
 use crate::names::principal::{ACL_DIRECTORY, Principal, Right};
@@ -398,8 +398,7 @@ impl State {
 
     fn check_empty_place(&self, top: &Path, principal: &Principal) -> Result<(), Refusal> {
         self.check_place(top)?;
-        let creation = Command::CreateDirectory(CreateDirectory { path: top.clone(), parents: true });
-        self.permissions(principal).permit_command(&creation)?;
+        self.permissions(principal).permit_sender(Sender::Writer(top))?;
         if self.node(top).is_some_and(|node| node.kind != Kind::Directory { children: 0 }) {
             return refuse_place(
                 top,

@@ -8,12 +8,15 @@ use twox_hash::XxHash3_64;
 
 use super::ended::End;
 use super::holdings::{Holder, Holding};
-use super::item::{Difference, append};
+use super::item::{Difference, append, malformed};
 use super::pieces::{self, PIECE_BYTES};
 use super::source::Summary;
 use crate::cells::mirrors::{Mirror, Pause, SourcePast};
+use crate::command::definition::{Context, Definition, Facts, Nodes, Sender, Touches, Use};
 use crate::names::path::Path;
 use crate::names::scope::Scope;
+use crate::results::outcome::Refusal;
+use crate::results::response::Response;
 use crate::rules::{HISTORY_VERSION, LAPSE_VERSION};
 
 /// Larger steps are applied on another thread, and invalidate all that is cached of the mirror.
@@ -146,7 +149,7 @@ impl MirrorCommand {
     }
 
     /// The target of the mirror, if an operator asks for the action.
-    pub(crate) fn managed(&self) -> Option<&Scope> {
+    fn managed(&self) -> Option<&Scope> {
         match self.action {
             Action::Add { .. }
             | Action::Remove
@@ -192,7 +195,7 @@ impl MirrorCommand {
         if let Action::Declared { yielded, .. } = &self.action { yielded } else { &[] }
     }
 
-    pub(crate) fn may_take_long(&self) -> bool {
+    fn may_take_long(&self) -> bool {
         match &self.action {
             Action::Add { .. }
             | Action::Remove
@@ -213,7 +216,7 @@ impl MirrorCommand {
     }
 
     /// The subtrees that the command may change.
-    pub(crate) fn touched(&self) -> Vec<Path> {
+    fn touched(&self) -> Vec<Path> {
         match (&self.target, &self.action) {
             // The generation of the root changes too.
             (Scope::Tree(_), Action::TakeOver { .. }) => vec![Path::root()],
@@ -224,5 +227,48 @@ impl MirrorCommand {
             }
             _ => Vec::new(),
         }
+    }
+}
+
+impl Definition for MirrorCommand {
+    fn facts(&self) -> Facts<'_> {
+        // The leader sends the other actions. No client can, because their path is internal.
+        Facts {
+            since: self.since_version(),
+            sender: self.managed().map_or(Sender::Anybody, Sender::MirrorManager),
+            touches: Touches::Mirror(self),
+            takes_long: self.may_take_long(),
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, caller, events, effects, .. }: Context<'_>) -> Response {
+        state.apply_to_mirror(self, &caller.principal, events, effects)
+    }
+}
+
+impl Nodes for MirrorCommand {
+    fn nodes(&self) -> Vec<(Path, Use)> {
+        self.touched().into_iter().map(|top| (top, Use::Delete)).collect()
+    }
+}
+
+/// A command for a mirror that cannot be decoded. Its entry is valid, so it must be refused like any other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct MalformedMirror;
+
+impl Definition for MalformedMirror {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 1,
+            sender: Sender::Anybody,
+            touches: Touches::Nothing,
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, _: Context<'_>) -> Result<(), Refusal> {
+        Err(malformed())
     }
 }

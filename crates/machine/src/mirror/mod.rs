@@ -23,9 +23,10 @@ mod tests;
 
 pub use crate::cells::mirrors::{Mirror, Pause, SourcePast, Upstream};
 pub use crate::cells::timeline::Progress;
+pub use crate::command::NoteProgress;
 pub use crate::names::scope::Scope;
-pub use crate::state::NoteProgress;
 pub use checksums::MAX_BUCKETS;
+pub(crate) use command::MalformedMirror;
 pub use command::{Action, MirrorCommand, Position};
 pub use ended::{End, EndedMirror};
 pub use holdings::{Declaration, Holder, Holding, Tenure};

@@ -1,13 +1,10 @@
-//! Which principal may send which command, and on which nodes. The matches are exhaustive, so a new command
-//! does not compile until it is listed here.
+//! Which principal may send which command, and on which nodes. Each command names its [`Sender`].
 
 use super::refusals::NameUse;
 use super::{Permissions, READ, RequiredRight, WRITE};
 use crate::cells::map::CellMap;
-use crate::command::{
-    Command, CreateDirectory, Delete, DeleteTree, Guard, Increment, OnHandle, OpenNode, ResetCounter, SetAcl,
-    SetContents, SetQuota, Verb,
-};
+use crate::command::definition::Sender;
+use crate::command::{Command, DeleteTree, Guard, OnHandle, OpenNode, Verb};
 use crate::names::id::SessionId;
 use crate::names::path::Path;
 use crate::names::principal::{AclNames, Right};
@@ -18,89 +15,13 @@ use crate::sessions::handle::Handle;
 use crate::sessions::session::Identity;
 use crate::state::State;
 
-/// Refuses commands that this kind of sender may not send.
-pub(crate) fn check_sender(sender: &Identity, op: &Op) -> Result<(), Refusal> {
-    match op {
-        Op::Plain(command) => check_sender_of_plain(sender, command),
-        Op::SetCapacity(_)
-        | Op::NameHistory { .. }
-        | Op::RevokeSession(_)
-        | Op::RecordLapses(_)
-        | Op::BeginTimeline(_)
-        | Op::SetSpare(_)
-        | Op::NoteMembers(_)
-        | Op::SetPrefixQuota(_)
-        | Op::RemoveUnusedService(_)
-        | Op::NoteProgress(_)
-        | Op::Move(_)
-        | Op::LiftFence(_)
-            if *sender != Identity::Anonymous =>
-        {
-            Err(Refusal::Invalid(Invalid::LeadersAlone))
-        }
-        Op::WriteMap(_)
-        | Op::Consul(_)
-        | Op::Mirror(_)
-        | Op::MalformedMirror
-        | Op::SetCapacity(_)
-        | Op::NameHistory { .. }
-        | Op::RevokeSession(_)
-        | Op::RecordLapses(_)
-        | Op::BeginTimeline(_)
-        | Op::SetSpare(_)
-        | Op::NoteMembers(_)
-        | Op::SetPrefixQuota(_)
-        | Op::RemoveUnusedService(_)
-        | Op::NoteProgress(_)
-        | Op::Move(_)
-        | Op::LiftFence(_) => Ok(()),
-    }
-}
-
-fn check_sender_of_plain(sender: &Identity, command: &Command) -> Result<(), Refusal> {
-    let from_session = match sender {
-        Identity::Session { session, .. } => Some(*session),
-        Identity::Anonymous | Identity::Key(_) | Identity::Known { .. } => None,
-    };
-    let refused = match command {
-        Command::OpenSession(_) if from_session.is_some() => Invalid::SessionOpensSession,
-        Command::EndSession(end) if from_session.is_some_and(|session| session != end.session) => {
-            Invalid::EndsAnother
-        }
-        Command::ExpireSession(_)
-        | Command::RevokeHandle(_)
-        | Command::PassTime
-        | Command::RaiseVersion(_)
-        | Command::ConfirmAnswers(_)
-            if *sender != Identity::Anonymous =>
-        {
-            Invalid::LeadersAlone
-        }
-        Command::OpenSession(_)
-        | Command::EndSession(_)
-        | Command::ExpireSession(_)
-        | Command::SetContents(_)
-        | Command::CreateDirectory(_)
-        | Command::Delete(_)
-        | Command::Increment(_)
-        | Command::ResetCounter(_)
-        | Command::OpenNode(_)
-        | Command::CloseHandles(_)
-        | Command::RevokeHandle(_)
-        | Command::Acquire(_)
-        | Command::CancelAcquire(_)
-        | Command::Release(_)
-        | Command::SetSequencer(_)
-        | Command::OnHandle(_)
-        | Command::SetAcl(_)
-        | Command::SetQuota(_)
-        | Command::DeleteTree(_)
-        | Command::Txn(_)
-        | Command::PassTime
-        | Command::RaiseVersion(_)
-        | Command::ConfirmAnswers(_)
-        | Command::DeclareCache(_)
-        | Command::Keyspace(_) => return Ok(()),
+/// Refuses a request with an identity that its command does not allow. Such a refusal is not kept.
+pub(crate) fn check_identity(identity: &Identity, allowed: Sender<'_>) -> Result<(), Refusal> {
+    let refused = match (allowed, identity) {
+        (Sender::Replica, _) if *identity != Identity::Anonymous => Invalid::LeadersAlone,
+        (Sender::Sessionless, Identity::Session { .. }) => Invalid::SessionOpensSession,
+        (Sender::Session(own), Identity::Session { session, .. }) if *session != own => Invalid::EndsAnother,
+        _ => return Ok(()),
     };
     Err(Refusal::Invalid(refused))
 }
@@ -126,32 +47,20 @@ impl State {
 
 impl Permissions<'_> {
     /// Refuses a principal that does not have the rights for a command.
-    pub(crate) fn permit_op(&self, op: &Op) -> Result<(), Refusal> {
-        match op {
-            Op::Plain(command) => self.permit_command(command),
-            Op::WriteMap(_) => self.permit_administration(),
-            Op::Mirror(command) => match command.managed() {
-                Some(target) => self.state.permit_managing_mirror(self.principal, target),
-                // The leader sends the other actions.
-                None => Ok(()),
-            },
-            // See `command::consul::Rights`.
-            Op::Consul(_) => Ok(()),
-            // It has no effect.
-            Op::MalformedMirror => Ok(()),
-            // See `check_sender`.
-            Op::SetCapacity(_)
-            | Op::NameHistory { .. }
-            | Op::RevokeSession(_)
-            | Op::RecordLapses(_)
-            | Op::BeginTimeline(_)
-            | Op::SetSpare(_)
-            | Op::NoteMembers(_)
-            | Op::SetPrefixQuota(_)
-            | Op::RemoveUnusedService(_)
-            | Op::NoteProgress(_)
-            | Op::Move(_)
-            | Op::LiftFence(_) => Ok(()),
+    pub(crate) fn permit_sender(&self, allowed: Sender<'_>) -> Result<(), Refusal> {
+        match allowed {
+            Sender::Reader(path) => self.permit(path, READ),
+            Sender::Writer(path) => self.permit(path, WRITE),
+            Sender::Deleter(path) => self.permit_existing(path, Right::Write),
+            Sender::Manager(path, names) => {
+                self.permit_existing(path, Right::ChangeAcl)?;
+                names.map_or(Ok(()), |names| self.permit_names(path, names, None))
+            }
+            Sender::MirrorManager(target) => self.state.permit_managing_mirror(self.principal, target),
+            Sender::Administrator => self.permit_administration(),
+            // `check_identity` has decided about these.
+            Sender::Replica | Sender::Sessionless | Sender::Session(_) => Ok(()),
+            Sender::Anybody | Sender::ClientOf(_) => Ok(()),
         }
     }
 
@@ -160,60 +69,7 @@ impl Permissions<'_> {
         match op {
             Op::Plain(Command::Txn(_)) => self.permit(path, READ),
             Op::WriteMap(_) => self.permit(&CellMap::path(), WRITE),
-            Op::Plain(_)
-            | Op::Consul(_)
-            | Op::Mirror(_)
-            | Op::MalformedMirror
-            | Op::SetCapacity(_)
-            | Op::NameHistory { .. }
-            | Op::RevokeSession(_)
-            | Op::RecordLapses(_)
-            | Op::BeginTimeline(_)
-            | Op::SetSpare(_)
-            | Op::NoteMembers(_)
-            | Op::SetPrefixQuota(_)
-            | Op::RemoveUnusedService(_)
-            | Op::NoteProgress(_)
-            | Op::Move(_)
-            | Op::LiftFence(_) => self.permit_op(op),
-        }
-    }
-
-    /// Refuses a command if the principal does not have the right to change the node.
-    pub(crate) fn permit_command(&self, command: &Command) -> Result<(), Refusal> {
-        match command {
-            Command::SetContents(SetContents { path, .. })
-            | Command::Increment(Increment { path, .. })
-            | Command::ResetCounter(ResetCounter { path, .. })
-            | Command::CreateDirectory(CreateDirectory { path, .. }) => self.permit(path, WRITE),
-            Command::Delete(Delete { path, .. }) => self.permit_existing(path, Right::Write),
-            Command::SetAcl(SetAcl { path, names, .. }) => {
-                self.permit_existing(path, Right::ChangeAcl)?;
-                self.permit_names(path, names, None)
-            }
-            Command::SetQuota(SetQuota { path, .. }) => self.permit_existing(path, Right::ChangeAcl),
-            Command::DeclareCache(declare) => self.permit(&declare.path, READ),
-            // The arguments of these are checked first. They then call `permit_tree`, `permit_opening`,
-            // `permit_fencing`, or `permit_guard` and this function for each operation.
-            Command::DeleteTree(_) | Command::OpenNode(_) | Command::SetSequencer(_) | Command::Txn(_) => {
-                Ok(())
-            }
-            // The rights of a handle were checked when it was opened.
-            Command::CloseHandles(_)
-            | Command::Acquire(_)
-            | Command::CancelAcquire(_)
-            | Command::Release(_)
-            | Command::OnHandle(_) => Ok(()),
-            // See `State::keyspace_access`.
-            Command::Keyspace(_) => Ok(()),
-            // See `check_sender`.
-            Command::OpenSession(_)
-            | Command::EndSession(_)
-            | Command::ExpireSession(_)
-            | Command::RevokeHandle(_)
-            | Command::PassTime
-            | Command::RaiseVersion(_)
-            | Command::ConfirmAnswers(_) => Ok(()),
+            _ => self.permit_sender(op.facts().sender),
         }
     }
 

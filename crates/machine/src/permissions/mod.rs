@@ -16,13 +16,10 @@ mod reading;
 pub(crate) mod audit;
 pub(crate) mod gaps;
 pub(crate) mod closed_cell;
-mod old_names;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use commands::check_sender;
-#[allow(deprecated, reason = "programs may still use it")]
-pub use old_names::Verdicts;
+pub(crate) use commands::check_identity;
 pub use reading::{Readable, descendants};
 
 use crate::names::path::Path;

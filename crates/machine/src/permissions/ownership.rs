@@ -3,10 +3,9 @@
 //! Commands are checked when they are applied, so neither a client with an old map nor a lagging replica gets past.
 
 use crate::cells::map::{Extent, Mount, MountState, is_always_own};
-use crate::command::{Command, Guard, OnHandle, Txn, TxnOperation, Verb};
+use crate::command::definition::{Touches, Use};
 use crate::names::id::SessionId;
 use crate::names::path::Path;
-use crate::op::Op;
 use crate::planted::{self, Bug};
 use crate::results::outcome::Refusal;
 use crate::results::rejection::Rejection;
@@ -16,19 +15,6 @@ use crate::tree::node::Kind;
 /// Why a cell with a [fence](State::is_fenced) refuses a change.
 pub const FENCED: &str = "this cell was restored or rolled back, and is read-only until it knows that no other cell has taken over its data; if this \
                           lasts, run `bramah cell resume`";
-
-/// What a command does with a path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Use {
-    Read,
-    /// It creates, writes or locks the node.
-    Change,
-    CreateDirectory,
-    SetAcl,
-    SetQuota,
-    /// It deletes the node, and perhaps all below it.
-    Delete,
-}
 
 /// Refuses a path that another cell's mount has led here, unless this cell knows of a mount there. A cell that has
 /// lost its record would take the path for one of its own.
@@ -85,92 +71,43 @@ impl State {
         self.cell_map.mounts.iter().any(|mount| mount.overlaps(path))
     }
 
-    /// The released form of [`check_mounted`].
-    pub fn check_mounted(&self, path: &Path) -> Result<(), Refusal> {
-        Ok(check_mounted(self, path)?)
-    }
-
-    /// The released form of [`check_owned`].
-    pub fn check_owned(&self, path: &Path, extent: Extent) -> Result<(), Refusal> {
-        Ok(check_owned(self, path, extent)?)
-    }
-
     /// Whether the cell may change all of its tree.
     fn owns_everything(&self) -> bool {
         self.cell_map.mounts.is_empty() && self.mirrors.is_empty() && !self.is_fenced()
     }
 
-    /// Refuses a command that uses a path which is not this cell's. All paths of a transaction count.
-    pub(crate) fn check_ownership(&self, op: &Op, session: Option<SessionId>) -> Result<(), Rejection> {
-        match op {
-            Op::Plain(_) if self.owns_everything() => Ok(()),
-            Op::Plain(command) => self.check_paths(command, session),
-            Op::RemoveUnusedService(remove) => self.check_ownership(&Op::Plain(remove.command()), None),
+    /// Refuses a command that uses a path which is not this cell's.
+    pub(crate) fn check_ownership(
+        &self,
+        touches: Touches<'_>,
+        session: Option<SessionId>,
+    ) -> Result<(), Rejection> {
+        match touches {
+            _ if self.owns_everything() => Ok(()),
+            Touches::Node(path, usage) => self.check_use(path, usage),
+            Touches::Several(nodes) => self.check_uses(&nodes.nodes()),
+            // The command itself refuses a handle that cannot be used.
+            Touches::Handle(id, usage) => {
+                match session.and_then(|session| self.usable_handle(session, id).ok()) {
+                    Some((handle, _)) => self.check_use(&handle.path, usage),
+                    None => Ok(()),
+                }
+            }
             // These decide who owns a path, and keep mounts and mirrors apart by themselves.
-            Op::WriteMap(_) | Op::Mirror(_) => Ok(()),
-            Op::MalformedMirror
-            | Op::SetCapacity(_)
-            | Op::NameHistory { .. }
-            | Op::RevokeSession(_)
-            | Op::RecordLapses(_)
-            | Op::BeginTimeline(_)
-            | Op::SetSpare(_)
-            | Op::NoteMembers(_)
-            | Op::SetPrefixQuota(_)
-            | Op::Consul(_)
-            | Op::NoteProgress(_)
-            | Op::Move(_)
-            | Op::LiftFence(_) => Ok(()),
+            Touches::Map | Touches::Mirror(_) => Ok(()),
+            Touches::Nothing
+            | Touches::Lock(_)
+            | Touches::Closing(_)
+            | Touches::AllHandles
+            | Touches::Catalog(_) => Ok(()),
         }
     }
 
-    fn check_paths(&self, command: &Command, session: Option<SessionId>) -> Result<(), Rejection> {
-        let through = |id, usage| match session.and_then(|session| self.usable_handle(session, id).ok()) {
-            Some((handle, _)) => self.check_use(&handle.path, usage),
-            None => Ok(()),
-        };
-        match command {
-            Command::SetContents(set) => self.check_use(&set.path, Use::Change),
-            Command::Increment(increment) => self.check_use(&increment.path, Use::Change),
-            Command::ResetCounter(reset) => self.check_use(&reset.path, Use::Change),
-            Command::CreateDirectory(create) => self.check_use(&create.path, Use::CreateDirectory),
-            Command::Delete(delete) => self.check_use(&delete.path, Use::Delete),
-            Command::DeleteTree(delete) => self.check_use(&delete.path, Use::Delete),
-            Command::SetAcl(set) => self.check_use(&set.path, Use::SetAcl),
-            Command::SetQuota(set) => self.check_use(&set.path, Use::SetQuota),
-            Command::DeclareCache(declare) => self.check_use(&declare.path, Use::Read),
-            Command::OpenNode(open) => {
-                let changes = open.create.is_some() || open.mode.write || open.mode.change_acl;
-                self.check_use(&open.path, if changes { Use::Change } else { Use::Read })
-            }
-            Command::Acquire(acquire) => through(acquire.handle, Use::Change),
-            Command::OnHandle(OnHandle { handle, verb: Verb::Delete { .. } }) => {
-                through(*handle, Use::Delete)
-            }
-            Command::OnHandle(OnHandle { handle, verb: Verb::SetAcl { .. } }) => {
-                through(*handle, Use::SetAcl)
-            }
-            Command::OnHandle(OnHandle { handle, .. }) => through(*handle, Use::Change),
-            Command::Txn(txn) => self.check_txn_ownership(txn),
-            Command::OpenSession(_)
-            | Command::EndSession(_)
-            | Command::ExpireSession(_)
-            | Command::CloseHandles(_)
-            | Command::RevokeHandle(_)
-            | Command::CancelAcquire(_)
-            | Command::Release(_)
-            | Command::SetSequencer(_)
-            | Command::PassTime
-            | Command::RaiseVersion(_)
-            | Command::ConfirmAnswers(_)
-            | Command::Keyspace(_) => Ok(()),
-        }
-    }
-
-    fn check_txn_ownership(&self, txn: &Txn) -> Result<(), Rejection> {
+    /// All paths of a transaction count, also those of the branch that is not taken.
+    fn check_uses(&self, uses: &[(Path, Use)]) -> Result<(), Rejection> {
         let map = &self.cell_map;
         let owner = |path| map.mount_at(path).map_or(Some(&*map.name), |mount| mount.owner(path));
-        let mut owners = uses(txn).filter_map(|(path, _)| Some((path, owner(path)?)));
+        let mut owners = uses.iter().filter_map(|(path, _)| Some((path, owner(path)?)));
         if let Some((first, here)) = owners.next()
             && let Some((second, there)) = owners.find(|(_, owner)| *owner != here)
         {
@@ -180,7 +117,7 @@ impl State {
                 second.abridged()
             )));
         }
-        uses(txn).try_for_each(|(path, usage)| self.check_use(path, usage))
+        uses.iter().try_for_each(|(path, usage)| self.check_use(path, *usage))
     }
 
     /// A mount has its own rules.
@@ -207,7 +144,8 @@ impl State {
         }
         let is_hit =
             |mount: &&Mount| mount.path == *path || (usage == Use::Delete && mount.path.is_below(path));
-        let mount = (usage != Use::Change).then(|| self.cell_map.live_mounts().find(is_hit)).flatten();
+        let is_ordinary = matches!(usage, Use::Change | Use::CreateSpecial | Use::OpenToSetAcl);
+        let mount = (!is_ordinary).then(|| self.cell_map.live_mounts().find(is_hit)).flatten();
         let Some(mount) = mount else { return check_owned(self, path, Extent::Node) };
         let (top, is_spread) = (mount.path.abridged(), mount.cells.len() > 1);
         let is_closed = mount.state == MountState::Closed;
@@ -232,25 +170,6 @@ impl State {
             _ => check_owned(self, path, Extent::Node),
         }
     }
-}
-
-fn uses(txn: &Txn) -> impl Iterator<Item = (&Path, Use)> {
-    let guards = txn.guards.iter().filter_map(|guard| match guard {
-        Guard::Exists(path) | Guard::Absent(path) | Guard::Generation(path, _) | Guard::Counter(path, ..) => {
-            Some((path, Use::Read))
-        }
-        // It names a lock of this cell, and is false if that has moved.
-        Guard::Held(_) => None,
-    });
-    guards.chain(txn.then.iter().chain(&txn.otherwise).map(|operation| match operation {
-        TxnOperation::SetContents(set) => (&set.path, Use::Change),
-        TxnOperation::CreateDirectory(create) => (&create.path, Use::Change),
-        TxnOperation::Increment(increment) => (&increment.path, Use::Change),
-        TxnOperation::ResetCounter(reset) => (&reset.path, Use::Change),
-        TxnOperation::Delete(delete) => (&delete.path, Use::Delete),
-        TxnOperation::DeleteTree(delete) => (&delete.path, Use::Delete),
-        TxnOperation::SetAcl(set) => (&set.path, Use::SetAcl),
-    }))
 }
 
 fn wrong_cell(why: String) -> Rejection {

@@ -50,10 +50,6 @@ impl State {
         later.revoked_tokens.iter().for_each(|list| self.revoke_again(list));
     }
 
-    /// Does nothing.
-    #[deprecated(note = "a past lease delays no lock")]
-    pub fn keep_leases_of(&mut self, _: &Commitments) {}
-
     /// Adds to the list, because emptying it may be the accident that the restore undoes.
     fn revoke_again(&mut self, later: &Bytes) {
         let own = self.tree.contents(&revoked_tokens()).map(|file| text_lines(&file.contents));
@@ -73,7 +69,7 @@ impl State {
         if quota.is_some() {
             let _ = self.tree.set_quota(acl.clone(), Quota::default());
         }
-        let _ = write.apply(self, &mut Vec::new());
+        let _ = write.write(self, &mut Vec::new());
         if let Some(quota) = quota {
             let _ = self.tree.set_quota(acl, quota);
         }

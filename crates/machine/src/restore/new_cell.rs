@@ -12,10 +12,6 @@ use crate::results::outcome::Refusal;
 use crate::sessions::idempotency::Keys;
 use crate::sessions::session::Identity;
 use crate::state::State;
-use crate::state::counts::{CHANGES_PER_MS, COUNT_GAP};
-
-/// Ten years. A state that seems older comes from a machine with a wrong clock.
-const MAX_LOST_MS: u64 = 10 * 365 * 24 * 3_600_000;
 
 impl State {
     /// Makes this the state of a new cell, with a [`History`] of its own. Newer entries of the old cell may be lost,
@@ -38,26 +34,7 @@ impl State {
         self.continue_at(self.count_after(self.highest_count(), now_ms), random)
     }
 
-    /// The same as [`State::begin_history`], without a clock.
-    ///
-    /// # Errors
-    /// As [`State::begin_history`].
-    #[deprecated(note = "use `begin_history`")]
-    pub fn begin_new_cell(&mut self) -> Result<(), Refusal> {
-        self.continue_at(self.highest_count() + COUNT_GAP, self.digest().max(1))
-    }
-
-    /// The same for a state after which the old cell may have continued for this long, in milliseconds.
-    ///
-    /// # Errors
-    /// As [`State::begin_history`].
-    #[deprecated(note = "use `begin_history`")]
-    pub fn begin_new_cell_after(&mut self, lost_ms: u64) -> Result<(), Refusal> {
-        let gap = COUNT_GAP + lost_ms.min(MAX_LOST_MS) * CHANGES_PER_MS;
-        self.continue_at(self.highest_count() + gap, self.digest().max(1))
-    }
-
-    fn continue_at(&mut self, count: u64, random: u64) -> Result<(), Refusal> {
+    pub(crate) fn continue_at(&mut self, count: u64, random: u64) -> Result<(), Refusal> {
         let moment = Moment { time_ms: self.time_ms, term: self.highest_term };
         let sessions: Vec<SessionId> = self.sessions().map(|(session, _)| session).collect();
         for session in sessions {
@@ -102,6 +79,7 @@ mod tests {
     use crate::names::id::HandleId;
     use crate::names::sequencer::Sequencer;
     use crate::results::outcome::Answer;
+    use crate::state::counts::COUNT_GAP;
     use crate::testing::*;
 
     const NOW_MS: u64 = 1_800_000_000_000;
@@ -186,9 +164,12 @@ mod tests {
             let mut cell = Cell::newest();
             cell.state.rules = crate::rules::Rules::of(version);
             let text = "self east 0\ncell west 9 w:1\n".into();
-            crate::command::map_change::WriteMap { text, if_generation: Some(0) }
-                .apply(&mut cell.state, &mut vec![])
-                .unwrap();
+            crate::testing::execute(
+                &mut cell.state,
+                None,
+                crate::command::map_change::WriteMap { text, if_generation: Some(0) },
+            )
+            .unwrap();
             cell.state.fence_as(name);
             cell.state.begin_history(7, NOW_MS).unwrap();
             let mut bytes = Vec::new();

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use twox_hash::XxHash3_64;
 
 use crate::command::{Command, OpenSession, Request};
-use crate::encoding::batch::{Batch, BatchBuilder, BatchError, Decoded, split};
+use crate::encoding::batch::{Batch, BatchBuilder, BatchError, Decoded, split, with_conditions};
 use crate::encoding::tagged;
 use crate::keyspace::{Operation, Origin, Token};
 use crate::limits::MAX_KEY_BYTES;
@@ -109,26 +109,12 @@ fn without_secret(encoded: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
             }
             Command::Keyspace(call)
         }
-        Op::Move(step) => {
-            let encode = |step| tagged::encode(&identity, &step).expect("a step can be encoded");
-            return Ok(step.without_secret().map(encode));
+        op => {
+            let Some((tag, arguments)) = op.without_secret() else { return Ok(None) };
+            let request = arguments.and_then(|arguments| tagged::join(&identity, tag, &arguments));
+            let request = request.map_err(|error| BatchError::Encoding { why: error.to_string() })?;
+            return with_conditions(request, &conditions.unwrap_or_default()).map(Some);
         }
-        Op::Plain(_)
-        | Op::WriteMap(_)
-        | Op::Mirror(_)
-        | Op::MalformedMirror
-        | Op::SetCapacity(_)
-        | Op::NameHistory { .. }
-        | Op::RevokeSession(_)
-        | Op::RecordLapses(_)
-        | Op::BeginTimeline(_)
-        | Op::SetSpare(_)
-        | Op::NoteMembers(_)
-        | Op::SetPrefixQuota(_)
-        | Op::RemoveUnusedService(_)
-        | Op::Consul(_)
-        | Op::NoteProgress(_)
-        | Op::LiftFence(_) => return Ok(None),
     };
     Request { identity, command }.encode_with(&conditions.unwrap_or_default()).map(Some)
 }
@@ -137,9 +123,9 @@ fn without_secret(encoded: &[u8]) -> Result<Option<Vec<u8>>, BatchError> {
 mod tests {
     use super::*;
     use crate::command::OpenSession;
+    use crate::command::{Move, MoveStep};
     use crate::keyspace::Call;
     use crate::results::outcome::Answer;
-    use crate::state::{Move, MoveStep};
     use crate::testing::*;
 
     fn reveals(bytes: &[u8]) -> bool {

@@ -72,3 +72,15 @@ pub struct Opened {
     /// Whether the node [has moved](crate::internal::has_moved) here from another cell.
     pub has_moved: bool,
 }
+
+impl From<Answer> for Reply {
+    fn from(answer: Answer) -> Reply {
+        Reply::Plain(answer)
+    }
+}
+
+impl From<()> for Reply {
+    fn from((): ()) -> Reply {
+        Reply::DONE
+    }
+}

@@ -9,6 +9,7 @@ pub(crate) mod answers;
 pub(crate) mod session;
 pub(crate) mod declarations;
 pub(crate) mod handle;
+pub(crate) mod open_option;
 pub(crate) mod lock_delay;
 pub(crate) mod former_holders;
 pub(crate) mod lock;

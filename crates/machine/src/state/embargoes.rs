@@ -9,7 +9,7 @@ use crate::results::notice::{Cause, Embargo, Notice};
 use crate::rules::Rules;
 
 /// A longer delay of a new history holds only for etcd's locks, because that of the tree cannot be shortened afterwards.
-pub(super) const MAX_TREE_DELAY_MS: u64 = 600_000;
+pub(crate) const MAX_TREE_DELAY_MS: u64 = 600_000;
 
 /// A lock that waits for another cell is delayed by this much at a time, so that it is granted soon after that has been heard.
 const AWAITING_STEP_MS: u64 = 250;

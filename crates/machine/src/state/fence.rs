@@ -3,34 +3,13 @@
 //! After the restored moment, the old cell may have mounted a directory or switched data to another cell.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
 use super::State;
 use crate::names::path::Path;
 use crate::planted::{self, Bug};
-use crate::results::outcome::Refusal;
 
 /// The fence is this [internal](Path::is_internal) file.
 const FENCE: &str = "/ls/fence";
-
-/// Lets a restored cell accept changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
-pub struct LiftFence {
-    /// An operator has decided, so that no [holder](State::holders_in_doubt) keeps the fence up.
-    pub overrules: bool,
-}
-
-impl LiftFence {
-    pub(crate) fn apply(self, state: &mut State) -> Result<(), Refusal> {
-        if let Some(cell) = state.holders_in_doubt().first().filter(|_| !self.overrules) {
-            return Err(Refusal::invalid(format!("the cell {cell} may have taken over data of this cell")));
-        }
-        state.lift_fence();
-        state.waive_holders(self.overrules);
-        Ok(())
-    }
-}
 
 #[doc(hidden)]
 impl State {

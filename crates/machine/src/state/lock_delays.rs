@@ -44,7 +44,7 @@ impl State {
         end_ms.saturating_sub(self.time_ms).max(self.withheld_within(&Scope::Tree(top.clone())))
     }
 
-    pub(super) fn orphaned_delay(&self, path: &Path) -> Option<u64> {
+    pub(crate) fn orphaned_delay(&self, path: &Path) -> Option<u64> {
         self.locks.orphaned_delays.by_path.get(path).copied().filter(|end_ms| *end_ms > self.time_ms)
     }
 

@@ -8,8 +8,7 @@ pub(crate) mod counts;
 mod standby;
 mod roster;
 mod restarts;
-mod embargoes;
-mod version_6;
+pub(crate) mod embargoes;
 mod handles;
 mod moving;
 mod keyspace;
@@ -23,15 +22,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 pub use self::embargoes::{notice_at, notices};
-pub use self::fence::LiftFence;
 pub use self::handles::owner_of;
 pub use self::keyspace::{Obstacle, obstacle};
-pub use self::moving::{Consequence, Move, MoveStep, in_charge};
+pub use self::moving::in_charge;
 pub use self::permits::free_permit;
-pub use self::roster::{NoteMembers, Replacement, Roster, roster};
+pub use self::roster::{Replacement, Roster, roster};
 pub use self::standby::Standby;
-pub use self::version_6::NoteProgress;
 use crate::cells::embargoes::Embargoes;
+use crate::cells::forgotten_leases::ForgottenLeases;
 use crate::cells::map::CellMap;
 use crate::cells::mirrors::Mirrors;
 use crate::cells::timeline::Timelines;
@@ -96,7 +94,7 @@ pub struct State {
     /// While the move returns from a restart: the standby had ended before that.
     pub(crate) was_alone: bool,
     /// Derived from its file in the tree.
-    pub(crate) forgotten_leases: Arc<version_6::ForgottenLeases>,
+    pub(crate) forgotten_leases: Arc<ForgottenLeases>,
     /// Derived from their files in the tree.
     pub(crate) mirrors: Mirrors,
     pub(crate) embargoes: Embargoes,

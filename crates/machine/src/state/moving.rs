@@ -1,214 +1,22 @@
-//! The steps of a live move from etcd. Only replicas send them (guarantee V-6).
+//! The record of a live move from etcd, and what restarts and restores do to it (guarantees V-6, V-7). The steps are in
+//! `command/moving`.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
 use super::State;
-use crate::keyspace::changes::{Change, oldest_kept};
+use crate::keyspace::changes::oldest_kept;
 use crate::keyspace::link::{InCharge, Link, Phase};
 use crate::keyspace::move_cause::MoveCause;
-use crate::keyspace::{Effects, Error, KeyRange, Operation, Sharing, Totals};
+use crate::keyspace::{Error, KeyRange, Operation, Sharing, Totals};
 use crate::names::path::Path;
 use crate::names::scope::Scope;
-use crate::results::outcome::Refusal;
 
 /// The link is this [internal](Path::is_internal) file.
 const LINK: &str = "/ls/etcd";
 
-/// A step of the move.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
-pub struct Move {
-    /// The [turn](Link::turn) for which the step is meant. The first one is random.
-    pub turn: u64,
-    /// What to do.
-    pub step: MoveStep,
-}
-
-/// The order is part of the durable format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_enums, missing_docs, reason = "part of the stored format")]
-pub enum MoveStep {
-    /// Closes an unused keyspace for the import from this etcd.
-    Begin { addresses: Vec<String>, advertised: Vec<String>, cluster: u64, secret: Option<u128> },
-    /// Enters a phase, if the keyspace equals etcd at the `revision`.
-    Enter { phase: Phase, revision: Option<i64>, why: String },
-    /// Repeats the revisions of etcd that follow `after`, up to one that must wait for another cell.
-    Copy { after: i64, revisions: Vec<Vec<Change>> },
-    /// Copies the times to live of leases, which are absent for those that have ended, and the compaction.
-    Align { leases: Vec<(i64, Option<i64>)>, compacted: i64 },
-    /// Records what the leader sees.
-    Report { reached: i64, trouble: String },
-    /// Records a comparison. An empty `difference` says that both sides were equal.
-    Compared { revision: i64, difference: String },
-    /// Records the revision of etcd's Auth after the fence was lifted.
-    SetAuthRevision(u64),
-    /// Removes the link, and leaves the keyspace to the cell.
-    End,
-    /// Confirms a keep-alive that etcd has answered during a switch, so that it holds whichever side takes charge.
-    Renew { id: i64, ttl: i64 },
-    /// Allows locks with this time to live. Only cell version 6 needs that.
-    SetLockTtl(i64),
-    /// Records the addresses that the members of etcd advertise now.
-    SetMembers(Vec<String>),
-    /// Records how long the next switch may delay keep-alives.
-    SetPauses { bcrypt_cost: Option<u32>, shortest_ttl: i64 },
-    /// Records the digest of the leader's password for the fence.
-    SetFenceDigest(u64),
-    /// From cell version 7 on, this takes the place of a step with a text.
-    Because(MoveCause, Consequence),
-}
-
-/// What a cause leads to. The order is part of the durable format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_enums, reason = "part of the stored format")]
-pub enum Consequence {
-    /// The move enters this phase.
-    Enter(Phase),
-    /// There is trouble, and etcd has reached this revision.
-    Report(i64),
-    /// The two sides differ.
-    Differ,
-}
-
-impl Consequence {
-    /// The step for a cell of this version.
-    pub fn step(self, cause: Option<MoveCause>, version: u32) -> MoveStep {
-        match cause.map(|cause| cause.in_version(version)) {
-            None => self.with_text(String::new()),
-            Some(MoveCause::Untyped(text)) => self.with_text(text),
-            Some(cause) => MoveStep::Because(cause, self),
-        }
-    }
-
-    fn with_text(self, text: String) -> MoveStep {
-        match self {
-            Consequence::Enter(phase) => MoveStep::Enter { phase, revision: None, why: text },
-            Consequence::Report(reached) => MoveStep::Report { reached, trouble: text },
-            Consequence::Differ => MoveStep::Compared { revision: 0, difference: text },
-        }
-    }
-}
-
 /// Which side answers for the keyspace of this state.
 pub fn in_charge(state: &State) -> InCharge {
     InCharge::during(state.move_phase())
-}
-
-impl Move {
-    /// `None` if it has no secret.
-    pub(crate) fn without_secret(mut self) -> Option<Move> {
-        let MoveStep::Begin { secret, .. } = &mut self.step else { return None };
-        *secret = None;
-        Some(self)
-    }
-
-    pub(crate) fn may_take_long(&self) -> bool {
-        let MoveStep::Copy { revisions, .. } = &self.step else { return false };
-        let is_one = |it: &Change| {
-            matches!(it, Change::Put(..)) || matches!(it, Change::Delete(range) if range.is_key())
-        };
-        !revisions.iter().flatten().all(is_one)
-    }
-
-    pub(crate) fn apply(self, state: &mut State, effects: &mut Effects) -> Result<(), Refusal> {
-        let Move { turn, step } = self;
-        if let MoveStep::Begin { addresses, advertised, cluster, secret } = step {
-            return state.begin_move(addresses, advertised, cluster, secret, turn);
-        }
-        let overtaken = || Refusal::invalid("the move has gone on meanwhile; see `bramah etcd status`");
-        let mut link =
-            state.etcd_link().filter(|link| link.turn == turn).ok_or_else(overtaken)?.as_ref().clone();
-        let (current, is_copy) = (state.keyspace.store().revision(), link.phase.is_at_etcd());
-        let (step, typed) = match step {
-            MoveStep::Because(cause, then) if state.rules.types_move_causes() => {
-                (then.with_text(String::new()), Some(cause))
-            }
-            step => (step, None),
-        };
-        let cause = |text| typed.or(MoveCause::of_text(text));
-        match step {
-            MoveStep::Enter { phase, revision, why }
-                if link.phase.may_become(phase)
-                    && revision.is_none_or(|it| it == current && link.difference.is_none()) =>
-            {
-                match phase {
-                    // Clients may have renewed them until now, in etcd.
-                    Phase::Leading => state.keyspace.leases.renew_all(state.time_ms),
-                    // Nobody could renew them meanwhile.
-                    Phase::Alone
-                        if link.phase == Phase::Returning && state.rules.renews_leases_on_return() =>
-                    {
-                        state.keyspace.leases.renew_all(state.time_ms);
-                    }
-                    Phase::Following => link.lock_ttl = 0,
-                    Phase::Discarded => state.keyspace.clear(),
-                    _ => {}
-                }
-                link = Link {
-                    why: cause(why),
-                    reached: revision.unwrap_or(link.reached),
-                    ..entered(link, phase)
-                };
-            }
-            MoveStep::Copy { after, revisions }
-                if is_copy && after == current && link.difference.is_none() =>
-            {
-                return state.copy_revisions(revisions, effects);
-            }
-            MoveStep::Align { leases, compacted } if is_copy => {
-                leases.into_iter().for_each(|(id, ttl)| state.keyspace.copy_lease(id, ttl, state.time_ms));
-                state.keyspace.store.compacted = state.keyspace.store.compacted.max(compacted.min(current));
-            }
-            MoveStep::Report { reached, trouble } => (link.reached, link.trouble) = (reached, cause(trouble)),
-            MoveStep::Compared { .. } if link.difference.is_some() => {}
-            MoveStep::Compared { revision, difference } => match cause(difference) {
-                None => link.compared = revision,
-                difference => link.difference = difference,
-            },
-            MoveStep::SetAuthRevision(revision) => link.auth_revision = revision,
-            MoveStep::SetFenceDigest(digest) => link.fence_digest = Some(digest),
-            MoveStep::SetMembers(advertised) => link.follow_members(advertised),
-            MoveStep::SetPauses { bcrypt_cost, shortest_ttl } => {
-                (link.bcrypt_cost, link.shortest_ttl) = (bcrypt_cost, shortest_ttl)
-            }
-            MoveStep::SetLockTtl(ttl) => {
-                link.lock_ttl = link.lock_ttl.max(ttl);
-                match link.phase {
-                    Phase::Restored => state.learn_lock_ttl(ttl),
-                    _ => state.note_lock_ttl(ttl),
-                }
-            }
-            // All leases begin anew if the cell takes charge.
-            MoveStep::Renew { .. } if is_copy => return Ok(()),
-            MoveStep::Renew { id, ttl } => {
-                let is_renewed = state.keyspace.repeat_renewal(id, ttl, &state.embargoes, state.time_ms);
-                return is_renewed.then_some(()).ok_or_else(overtaken);
-            }
-            MoveStep::End
-                if !is_copy && !matches!(link.phase, Phase::Copying | Phase::Draining | Phase::Unfenced) =>
-            {
-                if link.phase == Phase::Returning && state.is_version_6() {
-                    state.await_leases(Bytes::new(), state.time_ms);
-                }
-                if !link.phase.is_writable() {
-                    state.keyspace.leases.renew_all(state.time_ms);
-                }
-                state.set_etcd_link(None);
-                return Ok(());
-            }
-            _ => return Err(overtaken()),
-        }
-        state.count_keyspace();
-        state.set_etcd_link(Some(link));
-        Ok(())
-    }
-}
-
-fn entered(link: Link, phase: Phase) -> Link {
-    Link { phase, turn: link.turn.wrapping_add(1), why: None, trouble: None, ..link }
 }
 
 impl State {
@@ -262,60 +70,11 @@ impl State {
         }
     }
 
-    fn begin_move(
-        &mut self,
-        addresses: Vec<String>,
-        advertised: Vec<String>,
-        cluster: u64,
-        secret: Option<u128>,
-        turn: u64,
-    ) -> Result<(), Refusal> {
-        let is_new = [1, self.tree.first_generation as i64].contains(&self.keyspace.store().revision());
-        let refusal = match self.move_phase() {
-            _ if self.keyspace.is_importing() => "an import is under way; an interrupted one ends after 30 s",
-            Some(phase) if !phase.is_emptied() => {
-                "the cell is linked with an etcd already; see `bramah etcd status`"
-            }
-            _ if self.mirrors().any(|it| matches!(it.target, Scope::Keys(_))) => {
-                "the cell has a mirror of keys; remove it first"
-            }
-            _ if !is_new || self.keyspace.bytes() > 0 => {
-                "the keyspace has been used; follow etcd with a new cell"
-            }
-            _ => {
-                let (why, trouble, difference) = Default::default();
-                let phase = Phase::Copying;
-                let link = Link {
-                    addresses,
-                    cluster,
-                    phase,
-                    turn,
-                    auth_revision: 0,
-                    why,
-                    reached: 0,
-                    trouble,
-                    compared: 0,
-                    difference,
-                    lock_ttl: 0,
-                    advertised,
-                    id: turn,
-                    bcrypt_cost: None,
-                    shortest_ttl: 0,
-                    secret,
-                    fence_digest: None,
-                };
-                self.set_etcd_link(Some(link));
-                return Ok(());
-            }
-        };
-        Err(Refusal::invalid(refusal))
-    }
-
     /// The copy follows from the entry that completes it, so that it is never writable.
     pub(super) fn follow_if_imported(&mut self, totals: Totals) {
         let is_complete = !self.keyspace.is_importing() && self.keyspace.totals() == totals;
         if let Some(link) = self.etcd_link().filter(|link| link.phase == Phase::Copying && is_complete) {
-            let link = entered(Link::clone(link), Phase::Following);
+            let link = Link::clone(link).entered(Phase::Following);
             self.set_etcd_link(Some(Link {
                 auth_revision: totals.auth_revision,
                 reached: totals.revision,
@@ -324,32 +83,8 @@ impl State {
         }
     }
 
-    fn copy_revisions(&mut self, revisions: Vec<Vec<Change>>, effects: &mut Effects) -> Result<(), Refusal> {
-        let puts = revisions.iter().flatten().filter(|it| matches!(it, Change::Put(..)));
-        let growth: u64 = puts.map(Change::bytes).sum();
-        if growth > self.keyspace_quota().saturating_sub(self.keyspace.bytes()) {
-            return Err(Refusal::invalid(
-                "the keyspace is full; give the replicas more memory, or raise the quota of /",
-            ));
-        }
-        for (done, changes) in revisions.into_iter().enumerate() {
-            // etcd ends leases by itself, but a waiter learns of its turn only from the copy (guarantee M-4).
-            if changes.iter().any(|it| self.keyspace.passes_on_lock(it, &self.embargoes)) {
-                if done > 0 {
-                    break;
-                }
-                return Err(Refusal::invalid(
-                    "the next revision passes on a lock that another cell may grant; see `bramah status`",
-                ));
-            }
-            self.keyspace.repeat(changes, self.time_ms, &mut effects.events);
-        }
-        self.count_keyspace();
-        Ok(())
-    }
-
     /// For a restart of all replicas. The operator may have given the cell up, and lifted the fence.
-    pub(super) fn doubt_fence_of_etcd(&mut self) {
+    pub(crate) fn doubt_fence_of_etcd(&mut self) {
         let Some(link) = self.etcd_link().map(|link| Link::clone(link)) else { return };
         let why = match link.phase {
             Phase::Leading | Phase::Draining => None,
@@ -357,7 +92,7 @@ impl State {
             _ => return,
         };
         self.was_alone = link.phase == Phase::Alone;
-        self.set_etcd_link(Some(Link { why, ..entered(link, Phase::Returning) }));
+        self.set_etcd_link(Some(Link { why, ..link.entered(Phase::Returning) }));
     }
 
     /// After the restored moment, either side may have taken over.
@@ -366,7 +101,7 @@ impl State {
             self.etcd_link().filter(|link| ![Phase::Discarded, Phase::Restored].contains(&link.phase))
         {
             let reached = self.keyspace.store().revision();
-            self.set_etcd_link(Some(Link { reached, ..entered(Link::clone(link), Phase::Restored) }));
+            self.set_etcd_link(Some(Link { reached, ..Link::clone(link).entered(Phase::Restored) }));
         }
     }
 
@@ -376,7 +111,7 @@ impl State {
         }
     }
 
-    fn set_etcd_link(&mut self, link: Option<Link>) {
+    pub(crate) fn set_etcd_link(&mut self, link: Option<Link>) {
         match &link {
             Some(link) => self.write_internal(
                 Path::internal(LINK),
@@ -412,6 +147,3 @@ impl State {
         Ok(())
     }
 }
-
-#[cfg(test)]
-mod tests;

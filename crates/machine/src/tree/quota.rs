@@ -440,7 +440,12 @@ mod tests {
         cell.run(create("/data", 100_000)).unwrap();
         let full = cell.state.memory_bytes();
         for (is_of_disk, resource) in [(true, "disk"), (false, "memory")] {
-            crate::capacity::SetCapacity { bytes: Some(full), is_of_disk }.apply(&mut cell.state);
+            crate::testing::execute(
+                &mut cell.state,
+                None,
+                crate::command::SetCapacity { bytes: Some(full), is_of_disk },
+            )
+            .unwrap();
             let refusal = cell.refused(set("/more", "")).to_string();
             assert!(refusal.contains(&format!("the {resource} of its smallest voter")), "{refusal}");
         }

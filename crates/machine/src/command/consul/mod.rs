@@ -1,7 +1,10 @@
 //! Consul's table as a part of the state: it shares the ACLs, the quota and the time of the cell.
 
+mod call;
+
 use std::sync::Arc;
 
+use crate::command::definition::Sender;
 use crate::command::is_unused_service;
 use crate::command::{Command, Delete, SetContents, Txn, TxnOperation};
 use crate::consul::{
@@ -63,13 +66,7 @@ impl Rights<'_> {
 
     /// Whether it may write or create a file of the tree.
     pub fn may_write(&self, path: &Path) -> bool {
-        let write = SetContents {
-            path: path.clone(),
-            contents: Default::default(),
-            if_generation: None,
-            parents: true,
-        };
-        self.state.permissions(self.principal).permit_command(&Command::SetContents(write)).is_ok()
+        self.state.permissions(self.principal).permit_sender(Sender::Writer(path)).is_ok()
     }
 
     /// The result that a transaction would have. One that only reads needs no log entry.

@@ -1,7 +1,7 @@
 //! The rules of Consul's table, by way of encoded entries and snapshots.
 
 use super::*;
-use crate::apply::respond_with_news;
+use crate::apply::{Changes, apply};
 use crate::command::prefix_quota::SetPrefixQuota;
 use crate::command::{RaiseVersion, SetAcl, SetQuota};
 use crate::consul::{Call, Entry, News, Terms, Uuid};
@@ -42,7 +42,9 @@ impl Consul {
             let (mut batch, mut snapshot, state) = (BatchBuilder::new(), Vec::new(), &mut self.cell.state);
             batch.push_encoded(&request).unwrap();
             let entry = LogEntry::decode(&batch.finish(self.cell.moment.time_ms)).unwrap();
-            respond_with_news(state, entry, 1, &mut Vec::new(), &mut Default::default(), &mut news);
+            let mut changes = Changes { news, ..Changes::default() };
+            apply(state, entry, 1, &mut changes);
+            news = changes.news;
             state.write_snapshot(&mut snapshot).unwrap();
             let read = State::read_snapshot(&mut &snapshot[..]).unwrap();
             assert_eq!((read.digest(), read.memory_bytes()), (state.digest(), state.memory_bytes()));
@@ -225,9 +227,12 @@ fn the_quota_of_a_prefix_refuses_only_growth_below_it_and_no_release() {
     let id = consul.session(false);
     assert!(consul.does(Verb::Lock(id), "app/lock"));
     let quota = Quota { nodes: None, bytes: Some(1) };
-    SetPrefixQuota { store: Store::Consul, prefix: "app/".into(), quota }
-        .apply(&mut consul.cell.state)
-        .unwrap();
+    crate::testing::execute(
+        &mut consul.cell.state,
+        None,
+        SetPrefixQuota { store: Store::Consul, prefix: "app/".into(), quota },
+    )
+    .unwrap();
     assert!(!consul.does(Verb::Set, "app/new") && consul.does(Verb::Set, "apple"));
     consul.cell.state.tree.set_quota(Path::root(), quota).unwrap();
     consul.call(Operation::Renew(id)).unwrap();

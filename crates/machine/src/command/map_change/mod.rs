@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::cells::map::{CellMap, Mount, MountState};
 use crate::command::MAX_CONTENTS_BYTES;
+use crate::command::definition::{Context, Definition, Facts, Sender, Touches};
 use crate::names::path::Path;
 use crate::results::outcome::{Answer, Outcome, Refusal};
 use crate::state::State;
@@ -24,8 +25,18 @@ pub(crate) struct WriteMap {
     pub(crate) if_generation: Option<u64>,
 }
 
-impl WriteMap {
-    pub(crate) fn apply(self, state: &mut State, events: &mut Vec<Event>) -> Outcome {
+impl Definition for WriteMap {
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            since: 5,
+            sender: Sender::Administrator,
+            touches: Touches::Map,
+            takes_long: false,
+            is_remedy: false,
+        }
+    }
+
+    fn apply(self, Context { state, events, .. }: Context<'_>) -> Outcome {
         if !state.rules.has_map() || self.text.len() > MAX_CONTENTS_BYTES {
             return Err(Refusal::invalid("a map needs version 5 of the cell, and has at most 256 KiB"));
         }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::cells::map::Extent;
 use crate::command::{Command, DeleteTree, Guard, OpenNode, SetAcl, Txn};
-use crate::encoding::disguise::WRONG_CELL;
+use crate::compat::disguise::WRONG_CELL;
 use crate::names::principal::AclNames;
 use crate::sessions::handle::Mode;
 use crate::testing::{Cell, create_directories, delete, file, increment, key, open_node, opened, path, set};

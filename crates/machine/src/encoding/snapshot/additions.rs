@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::SnapshotError;
 use super::records::{RecordReader, RecordWriter};
+use crate::command::SetCapacity;
 use crate::command::prefix_quota::SetPrefixQuota;
-use crate::encoding::disguise;
 use crate::keyspace::link::{Link, Phase};
 use crate::keyspace::move_cause::MoveCause;
 use crate::names::path::Path;
@@ -95,8 +95,8 @@ pub(super) fn read(
 /// Completes a state that has everything else.
 pub(super) fn restore(state: &mut State, additions: Vec<Addition>) -> Result<(), String> {
     if state.version() < EMBARGO_VERSION {
-        state.tree.quotas.is_limited_by_disk = state.capacity().is_some_and(disguise::is_capacity_of_disk);
-        if state.etcd_link().is_some_and(|link| disguise::was_alone(link)) {
+        state.tree.quotas.is_limited_by_disk = SetCapacity::decode(state.capacity()).is_of_disk;
+        if state.etcd_link().is_some_and(|link| link.was_alone()) {
             add(state, Addition::StandbyEnded);
         }
         return Ok(());

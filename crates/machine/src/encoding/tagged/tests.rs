@@ -1,11 +1,11 @@
-//! Tagged commands on their way from the encoder into the state, shown with a command that only these tests have.
+//! Tagged commands on their way from the encoder into the state.
 
 use bramah_fuzz::{fuzz, within_bytes};
 use bytes::Bytes;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::*;
-use crate::command::{Command, Request};
+use crate::command::{Command, Request, SetCapacity};
 use crate::encoding::batch::encode_tagged;
 use crate::encoding::batch::{
     Batch, BatchBuilder, BatchError, LogEntry, MAX_REQUEST_BYTES, append_to_run, check_requests,
@@ -16,16 +16,12 @@ use crate::results::invalid::Invalid;
 use crate::results::outcome::{Answer, Refusal};
 use crate::testing::{Cell, increment, key};
 
-/// Sets the capacity.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Probe(pub(super) Option<u64>);
-
-impl Tagged for Probe {
-    const TAG: u32 = 1_000;
+fn capacity(bytes: Option<u64>) -> SetCapacity {
+    SetCapacity { bytes, is_of_disk: false }
 }
 
-fn probe(identity: &Identity, capacity: u64) -> Vec<u8> {
-    encode_tagged(identity, &Probe(Some(capacity)), &Conditions::NONE).unwrap()
+fn probe(identity: &Identity, bytes: u64) -> Vec<u8> {
+    encode_tagged(identity, &capacity(Some(bytes)), &Conditions::NONE).unwrap()
 }
 
 fn add_one() -> Vec<u8> {
@@ -46,7 +42,7 @@ fn checked(request: &[u8]) -> Result<(), BatchError> {
 
 #[test]
 fn the_bytes_are_a_marker_a_tag_a_length_and_the_arguments() {
-    assert_eq!(probe(&key("k"), 7), [2, 1, b'k', 25, 0xe8, 0x07, 2, 1, 7]);
+    assert_eq!(probe(&key("k"), 7), [2, 1, b'k', 25, 8, 3, 1, 7, 0]);
 }
 
 #[test]
@@ -60,14 +56,14 @@ fn the_marker_is_no_plain_command() {
 #[test]
 fn a_command_keeps_its_sender_its_place_and_its_conditions() {
     let conditions = Conditions { token: Some([3; 16]), ..Conditions::NONE };
-    let tagged = encode_tagged(&key("k"), &Probe(None), &conditions).unwrap();
+    let tagged = encode_tagged(&key("k"), &capacity(None), &conditions).unwrap();
     assert_eq!(checked(&tagged), Ok(()));
     let encoded = batch(&[&add_one(), &tagged]);
     let entry = LogEntry::decode(&encoded).unwrap();
     assert_eq!(entry.batch.requests[1].identity, key("k"));
     assert_eq!(
         (entry.tagged, entry.conditions),
-        (vec![(1, Op::SetCapacity(SetCapacity::decode(None)))], vec![(1, conditions)])
+        (vec![(1, Op::SetCapacity(Box::new(capacity(None))))], vec![(1, conditions)])
     );
     assert_eq!(batch_without_secrets(encoded.clone()), Ok(encoded));
 }
@@ -105,6 +101,11 @@ fn an_unknown_command_makes_its_entry_unreadable() {
     struct Unknown;
     impl Tagged for Unknown {
         const TAG: u32 = 1_001;
+        const MAY_BE_LARGE: bool = false;
+
+        fn without_secret(self) -> Option<Self> {
+            None
+        }
     }
     let why = "this binary has no command with the tag 1001".to_owned();
     let encoded = encode_tagged(&Identity::Anonymous, &Unknown, &Conditions::NONE);
@@ -121,22 +122,16 @@ fn an_unknown_command_makes_its_entry_unreadable() {
 
 #[test]
 fn the_length_must_be_that_of_the_arguments() {
-    let with = |end: &[u8]| checked(&[&[0, 25, 0xe8, 0x07], end].concat());
-    assert_eq!(with(&[2, 1, 7]), Ok(()));
-    for wrong in [&[1, 1, 7][..], &[3, 1, 7], &[3, 1, 7, 0], &[2, 1, 7, 0], &[]] {
+    let with = |end: &[u8]| checked(&[&[0, 25, 8], end].concat());
+    assert_eq!(with(&[3, 1, 7, 0]), Ok(()));
+    for wrong in [&[2, 1, 7, 0][..], &[4, 1, 7, 0], &[4, 1, 7, 0, 0], &[3, 1, 7, 0, 0], &[]] {
         assert!(matches!(with(wrong), Err(BatchError::BadRequest { .. })), "{wrong:?}");
     }
     let long = Identity::Key(vec![0; MAX_REQUEST_BYTES]);
-    let encoded = encode_tagged(&long, &Probe(None), &Conditions::NONE);
+    let encoded = encode_tagged(&long, &capacity(None), &Conditions::NONE);
     assert!(matches!(encoded, Err(BatchError::RequestTooLarge { .. })));
-    let unchecked = encode(&long, &Probe(None)).unwrap();
+    let unchecked = encode(&long, &capacity(None)).unwrap();
     assert!(matches!(checked(&unchecked), Err(BatchError::RequestTooLarge { .. })));
-}
-
-#[test]
-fn no_two_commands_have_the_same_tag() {
-    let tags: std::collections::BTreeSet<_> = COMMANDS.iter().map(|(tag, _)| tag).collect();
-    assert_eq!(tags.len(), COMMANDS.len());
 }
 
 #[test]
@@ -146,10 +141,9 @@ fn fuzz_tagged_requests() {
         let decoded = within_bytes(16 * 1024 + 64 * bytes.len(), || LogEntry::decode(&encoded));
         assert_eq!(checked(bytes).is_ok(), decoded.is_ok());
         let Ok(entry) = decoded else { return };
-        if let [(_, Op::SetCapacity(capacity))] = entry.tagged[..] {
+        if let [(_, Op::SetCapacity(capacity))] = &entry.tagged[..] {
             let conditions = entry.conditions.first().map_or(Conditions::NONE, |(_, own)| own.clone());
-            let again = encode_tagged(&entry.batch.requests[0].identity, &Probe(capacity.bytes), &conditions)
-                .unwrap();
+            let again = encode_tagged(&entry.batch.requests[0].identity, &**capacity, &conditions).unwrap();
             assert!(again.len() < bytes.len() || again == bytes, "it was encoded to other bytes");
         }
         assert_eq!(Cell::newest().state.apply_batch(&encoded, 1, &mut Vec::new()).map(|it| it.len()), Ok(1));

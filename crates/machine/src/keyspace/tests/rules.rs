@@ -268,7 +268,7 @@ fn a_restored_cell_delays_the_locks_of_etcd_and_a_fenced_one_all_writes() {
         text: "self a 0\ncell b 9 b:1\n".into(),
         if_generation: Some(0),
     };
-    map.apply(&mut cell.state, &mut Vec::new()).unwrap();
+    crate::testing::execute(&mut cell.state, None, map).unwrap();
     cell.state.fence_as("a");
     cell.other = cell.state.clone();
     assert_eq!(cell.refusal(Operation::Step(delete("events/1", ""))), Some(Error::TooManyRequests));

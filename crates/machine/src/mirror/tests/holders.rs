@@ -1,15 +1,15 @@
 //! Declarations of west to an east that has lost its past (guarantee M-3).
 
 use super::*;
-use crate::cells::timeline::BeginTimeline;
+use crate::command::BeginTimeline;
+use crate::command::LiftFence;
 use crate::command::map_change::WriteMap;
-use crate::state::LiftFence;
 
 mod waits;
 
 fn write_map(cell: &mut Cell, text: &str) {
     let write = WriteMap { text: text.to_owned().into(), if_generation: Some(cell.state.map_generation()) };
-    write.apply(&mut cell.state, &mut Vec::new()).unwrap();
+    crate::testing::execute(&mut cell.state, None, write).unwrap();
 }
 
 /// Only west lists the other cell.
@@ -46,7 +46,7 @@ fn restore(pair: &mut Pair, backup: &crate::state::State, name: &str) {
 }
 
 fn lift(pair: &mut Pair, overrules: bool) -> bool {
-    LiftFence { overrules }.apply(&mut pair.east.state).is_ok()
+    crate::testing::execute(&mut pair.east.state, None, LiftFence { overrules }).is_ok()
 }
 
 #[test]
@@ -123,7 +123,8 @@ fn a_forgotten_mount_raises_the_fence_and_ends_its_locks() {
     pair.east.acquire(session, handle).unwrap();
     declare(&mut pair);
     assert!(!pair.east.state.is_fenced(), "without a restart, the news may just be late");
-    pair.east.state.begin_timeline(BeginTimeline { id: 1, after_restart: true });
+    crate::testing::execute(&mut pair.east.state, None, BeginTimeline { id: 1, after_restart: true })
+        .unwrap();
     declare(&mut pair);
     assert!(pair.east.state.is_fenced() && pair.east.state.handle(session, handle).is_none());
     assert_eq!(pair.east.state.holders_in_doubt(), ["west"]);
@@ -144,14 +145,20 @@ fn a_reader_can_claim_data_only_after_a_restart_and_only_in_its_own_name() {
     assert_eq!(declare_as(&mut pair, &reader), Ok(true));
     assert_eq!(pair.east.state.rivals(), ["west"]);
     pair.east.run(write("/s/a", "2")).unwrap();
-    pair.east.state.begin_timeline(BeginTimeline { id: 1, after_restart: true });
+    crate::testing::execute(&mut pair.east.state, None, BeginTimeline { id: 1, after_restart: true })
+        .unwrap();
     assert!(matches!(declare_as(&mut pair, &other), Err(Refusal::NotPermitted { .. })));
     assert!(declare(&mut pair));
     assert_refused(&mut pair.east, write("/s/a", "2"), "read-only");
 }
 
 fn restart(cell: &mut Cell) {
-    cell.state.begin_timeline(BeginTimeline { id: cell.moment.time_ms, after_restart: true });
+    crate::testing::execute(
+        &mut cell.state,
+        None,
+        BeginTimeline { id: cell.moment.time_ms, after_restart: true },
+    )
+    .unwrap();
     cell.state = reloaded(&cell.state);
 }
 

@@ -16,7 +16,7 @@ mod version_8;
 use std::collections::BTreeSet;
 
 use bramah_machine::internal::consul::News;
-use bramah_machine::internal::{Response, decode_responses, encode_responses, released, respond_with_news};
+use bramah_machine::internal::{Changes, Response, decode_responses, encode_responses, released};
 use bramah_machine::keyspace::Effects;
 use bramah_machine::{
     Batch, Change, LogEntry, NEWEST_VERSION, OLDEST_VERSION, Outcome, Path, Request, State,
@@ -68,11 +68,12 @@ struct Entry {
 
 impl Entry {
     fn apply(state: &mut State, term: u64, batch: Vec<u8>) -> Entry {
-        let mut told = Vec::new();
-        let mut effects = Effects { sender: Some(SENDER), ..Effects::default() };
-        let mut news = News { sender: Some(SENDER), ..News::default() };
+        let effects = Effects { sender: Some(SENDER), ..Effects::default() };
+        let news = News { sender: Some(SENDER), ..News::default() };
         let entry = LogEntry::decode(&batch).unwrap();
-        let responses = respond_with_news(state, entry, term, &mut told, &mut effects, &mut news);
+        let mut changes = Changes { events: Vec::new(), effects, news };
+        let responses = bramah_machine::internal::apply(state, entry, term, &mut changes);
+        let Changes { events: told, effects, news } = changes;
         let told: Vec<_> = told
             .iter()
             .map(|it| Event { revision: it.revision, path: &it.path, change: &it.change })

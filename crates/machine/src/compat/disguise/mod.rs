@@ -6,13 +6,13 @@
 
 use bytes::Bytes;
 
-use crate::capacity::SetCapacity;
 use crate::cells::map::{CellMap, MAP_PATH};
 use crate::command::map_change::WriteMap;
-use crate::command::{Command, OpenNode, RaiseVersion, Request, SetContents};
+use crate::command::raise_version::NameHistory;
+use crate::command::{Command, OpenNode, RaiseVersion, Request, SetCapacity, SetContents};
 use crate::keyspace::link::{Link, Phase};
-use crate::mirror::{MirrorCommand, OVERTAKEN};
-use crate::names::id::{HandleId, SessionId};
+use crate::mirror::{MalformedMirror, MirrorCommand, OVERTAKEN};
+use crate::names::id::HandleId;
 use crate::names::path::Path;
 use crate::op::Op;
 use crate::results::notice::Cause;
@@ -82,26 +82,14 @@ impl Request {
         let Request { identity, command } = self;
         let Some(op) = disguised(&identity, &command) else { return (identity, Op::Plain(command)) };
         let sender = match op {
-            Op::Plain(_)
-            | Op::WriteMap(_)
-            | Op::RevokeSession(_)
-            | Op::RecordLapses(_)
-            | Op::BeginTimeline(_)
-            | Op::SetSpare(_)
-            | Op::NoteMembers(_)
-            | Op::SetPrefixQuota(_)
-            | Op::RemoveUnusedService(_)
-            | Op::Consul(_)
-            | Op::NoteProgress(_)
-            | Op::Move(_)
-            | Op::LiftFence(_) => identity,
             // No answer is kept, because the position of the mirror reveals a duplicate.
-            Op::Mirror(_) | Op::MalformedMirror => match identity {
+            Op::Mirror(_) | Op::MalformedMirror(_) => match identity {
                 Identity::Known { principal, .. } => Identity::Known { principal, key: None },
                 Identity::Anonymous | Identity::Key(_) | Identity::Session { .. } => Identity::Anonymous,
             },
             // The key was an argument.
-            Op::SetCapacity(_) | Op::NameHistory { .. } => Identity::Anonymous,
+            Op::SetCapacity(_) | Op::NameHistory(_) => Identity::Anonymous,
+            _ => identity,
         };
         (sender, op)
     }
@@ -116,17 +104,23 @@ pub fn writes_map(command: &Command) -> bool {
 fn disguised<C>(identity: &Identity, command: &Command) -> Option<Op<C>> {
     match command {
         Command::SetContents(set) if set.path.as_str() == MAP_PATH => {
-            Some(Op::WriteMap(WriteMap { text: set.contents.clone(), if_generation: set.if_generation }))
+            Some(Op::WriteMap(Box::new(WriteMap {
+                text: set.contents.clone(),
+                if_generation: set.if_generation,
+            })))
         }
         Command::SetContents(set) if set.path.as_str() == MIRROR_PATH => {
-            Some(MirrorCommand::decode(&set.contents).map(Box::new).map_or(Op::MalformedMirror, Op::Mirror))
+            Some(match MirrorCommand::decode(&set.contents) {
+                Some(command) => Op::Mirror(Box::new(command)),
+                None => Op::MalformedMirror(Box::new(MalformedMirror)),
+            })
         }
         Command::PassTime => {
             let bytes = number_in(identity)?;
-            Some(Op::SetCapacity(SetCapacity::decode((bytes != NO_CAPACITY).then_some(bytes))))
+            Some(Op::SetCapacity(Box::new(SetCapacity::decode((bytes != NO_CAPACITY).then_some(bytes)))))
         }
         Command::RaiseVersion(raise) if raise.to >= HISTORY_VERSION => {
-            Some(Op::NameHistory { raise: *raise, id: number_in(identity)? })
+            Some(Op::NameHistory(Box::new(NameHistory { raise: *raise, id: number_in(identity)? })))
         }
         _ => None,
     }
@@ -134,7 +128,7 @@ fn disguised<C>(identity: &Identity, command: &Command) -> Option<Op<C>> {
 
 // The lowest bit of a capacity says that a disk sets it.
 
-pub(crate) fn is_capacity_of_disk(capacity: u64) -> bool {
+fn is_capacity_of_disk(capacity: u64) -> bool {
     capacity & 1 == 1
 }
 
@@ -150,9 +144,11 @@ impl SetCapacity {
     }
 }
 
-/// A move that returns from a restart has a reason only if its standby had ended.
-pub(crate) fn was_alone(link: &Link) -> bool {
-    link.phase == Phase::Returning && link.why.is_some()
+impl Link {
+    /// A move that returns from a restart has a reason only if its standby had ended.
+    pub(crate) fn was_alone(&self) -> bool {
+        self.phase == Phase::Returning && self.why.is_some()
+    }
 }
 
 /// No handle has these numbers. As [`OpenNode::within`] they ask for the lock, exclusive or shared.
@@ -246,22 +242,6 @@ impl MirrorEnd {
             _ => None,
         }
     }
-}
-
-// The number of a session's last step is kept like the answer for an idempotency key.
-
-/// Callers cannot choose this prefix.
-pub(crate) fn step_key(session: SessionId, subject: u64) -> Vec<u8> {
-    [&b"step:"[..], &session.0.to_le_bytes(), &subject.to_le_bytes()].concat()
-}
-
-pub(crate) fn encode_step(number: u64) -> Response {
-    Ok(Reply::Plain(Answer::Deleted { revision: number }))
-}
-
-pub(crate) fn decode_step(kept: &Response) -> Option<u64> {
-    let Ok(Reply::Plain(Answer::Deleted { revision: number })) = kept else { return None };
-    Some(*number)
 }
 
 // Rejections travel as the text of an invalid argument.

@@ -42,7 +42,7 @@ impl State {
     }
 
     /// The delay that a new history has left for a subtree with this path.
-    pub(in crate::state) fn delay_of_history(&self, path: &Path) -> Option<u64> {
+    pub(crate) fn delay_of_history(&self, path: &Path) -> Option<u64> {
         let first = if self.names_of_subtrees().next().is_some() { path.clone() } else { Path::root() };
         let tops = std::iter::successors(Some(first), Path::parent);
         let ends = tops.filter_map(|top| self.orphaned_delay(&name_of_subtree(&top)));

@@ -1,5 +1,6 @@
 //! Each disguise is decoded to what was encoded. `tests/it/disguises.rs` shows that their effects never change.
 
+use crate::names::id::SessionId;
 use bramah_fuzz::within_bytes;
 
 use super::*;
@@ -22,21 +23,25 @@ fn requests_are_decoded_to_their_real_sender_and_op() {
         (
             Request::set_capacity(Some(9)),
             Identity::Anonymous,
-            Op::SetCapacity(SetCapacity { bytes: Some(9), is_of_disk: true }),
+            Op::SetCapacity(Box::new(SetCapacity { bytes: Some(9), is_of_disk: true })),
         ),
         (
             Request::set_capacity(None),
             Identity::Anonymous,
-            Op::SetCapacity(SetCapacity { bytes: None, is_of_disk: false }),
+            Op::SetCapacity(Box::new(SetCapacity { bytes: None, is_of_disk: false })),
         ),
-        (raise(5), Identity::Anonymous, Op::NameHistory { raise: RaiseVersion { to: 5 }, id: 7 }),
-        (request(key("k"), CellMap::write(map.text.clone(), 3)), key("k"), Op::WriteMap(map)),
+        (
+            raise(5),
+            Identity::Anonymous,
+            Op::NameHistory(Box::new(NameHistory { raise: RaiseVersion { to: 5 }, id: 7 })),
+        ),
+        (request(key("k"), CellMap::write(map.text.clone(), 3)), key("k"), Op::WriteMap(Box::new(map))),
         (request(known(Some("k")), remove.clone().into()), known(None), mirror()),
         (request(session, remove.clone().into()), Identity::Anonymous, mirror()),
         (
             request(key("k"), write_to(MIRROR_PATH, Bytes::new(), None)),
             Identity::Anonymous,
-            Op::MalformedMirror,
+            Op::MalformedMirror(Box::new(MalformedMirror)),
         ),
     ] {
         assert_eq!(format!("{:?}", request.op()), format!("{op:?}"));
@@ -114,7 +119,7 @@ fn responses(
     let mut batch = crate::encoding::batch::BatchBuilder::new();
     batch.push_encoded(&request.encode_with(conditions).unwrap()).unwrap();
     let entry = crate::encoding::batch::LogEntry::decode(&batch.finish(cell.moment.time_ms)).unwrap();
-    crate::apply::respond(&mut cell.state, entry, 1, &mut Vec::new(), &mut Default::default())
+    crate::apply::apply(&mut cell.state, entry, 1, &mut Default::default())
 }
 
 /// A retry gets the stored form, also after a snapshot, and another replica decodes it.
@@ -126,7 +131,9 @@ fn version_7_stores_what_version_6_disguises() {
         let session = cell.open_session();
         let Command::OpenNode(open) = open_node("/d", None) else { panic!("it opens") };
         let (open, acquire) = if version == 6 { (open.acquiring(true), None) } else { (open, Some(true)) };
-        let options = Vec::from_iter(acquire.map(|shared| crate::command::OpenOption::Acquire { shared }));
+        let options = Vec::from_iter(
+            acquire.map(|shared| crate::sessions::open_option::OpenOption::Acquire { shared }),
+        );
         let opening = Request { identity: numbered(session, 1, 0), command: Command::OpenNode(open) };
         let write = Request { identity: key("k"), command: set("/d/f", "") };
         let calls = [

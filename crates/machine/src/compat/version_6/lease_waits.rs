@@ -1,11 +1,11 @@
-//! Keeps the record of [forgotten leases](super::forgotten_leases).
+//! Keeps the record of [forgotten leases](crate::cells::forgotten_leases).
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::forgotten_leases::{ForgottenLeases, Wait, ms_of};
 use crate::cells::embargoes::HISTORY_DELAY_MS;
+use crate::cells::forgotten_leases::{ForgottenLeases, Wait, ms_of};
 use crate::keyspace::{Keyspace, Operation, Put, Step, lock_of};
 use crate::names::path::Path;
 use crate::names::scope::Scope;

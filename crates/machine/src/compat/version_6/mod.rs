@@ -3,18 +3,15 @@
 //! It stores no table of [embargoes](crate::cells::embargoes). The waits for other cells are derived from the records of holders, and
 //! put into the table. The delays of a new history are enforced here, and are only shown as embargoes.
 
-mod forgotten_leases;
 mod lease_waits;
 mod subtree_delays;
 mod rollbacks;
 
-pub(crate) use self::forgotten_leases::ForgottenLeases;
-pub use self::rollbacks::NoteProgress;
-use super::State;
 use crate::cells::embargoes::{Embargoes, RESTART_WAIT_MS};
 use crate::names::scope::Scope;
 use crate::results::notice::{Cause, Embargo};
 use crate::rules::Rules;
+use crate::state::State;
 
 impl State {
     pub(crate) fn is_version_6(&self) -> bool {
@@ -53,7 +50,7 @@ impl State {
     }
 
     /// The delays of a new history, which the table lacks.
-    pub(super) fn delays_of_version_6(&self) -> Vec<Embargo> {
+    pub(crate) fn delays_of_version_6(&self) -> Vec<Embargo> {
         if !self.is_version_6() {
             return Vec::new();
         }
@@ -61,12 +58,12 @@ impl State {
     }
 
     /// When the next of them ends.
-    pub(super) fn next_end_in_version_6(&self) -> Option<u64> {
+    pub(crate) fn next_end_in_version_6(&self) -> Option<u64> {
         self.subtree_embargoes().chain(self.key_embargoes(false)).filter_map(|it| it.until_ms).min()
     }
 
     /// For a restore, which is no log entry. The leader then raises the version, unless the operator holds it.
-    pub(super) fn delay_all_locks_in_version_6(&mut self, delay_ms: Option<u64>) {
+    pub(crate) fn delay_all_locks_in_version_6(&mut self, delay_ms: Option<u64>) {
         self.delay_locks_within(&crate::names::path::Path::root(), delay_ms);
         self.replace_key_delays(delay_ms);
     }

@@ -4,9 +4,11 @@ use bytes::Bytes;
 
 use super::*;
 use crate::keyspace::changes::condensed;
+use crate::keyspace::changes::oldest_kept;
 use crate::keyspace::{Call, Delete, Error, ImportStep, KeyRange, Operation, Origin, Put, Step};
 use crate::names::principal::Principal;
 use crate::testing::Cell;
+use crate::testing::execute;
 
 fn call(state: &mut State, operation: Operation) -> Result<(), Error> {
     let origin = Origin { sender: 1, number: state.keyspace.senders.calls + 1, settled: 0 };
@@ -28,7 +30,7 @@ fn put(key: &str, lease: i64) -> Operation {
 
 fn take(state: &mut State, step: MoveStep) -> bool {
     let turn = state.etcd_link().map_or(7, |link| link.turn);
-    Move { turn, step }.apply(state, &mut Effects::default()).is_ok()
+    execute(state, None, Move { turn, step }).is_ok()
 }
 
 fn enter(state: &mut State, phase: Phase) -> bool {
@@ -71,7 +73,7 @@ fn the_cell_writes_only_between_the_two_switches() {
     for phase in [Preparing, Switching, Leading, Draining, Opening, Following] {
         assert!(phase == Leading || state.move_phase() == Some(Draining) || !enter(&mut state, Leading));
         let late = Move { turn: state.etcd_link().unwrap().turn, step: MoveStep::End };
-        assert!(enter(&mut state, phase) && late.apply(&mut state, &mut Effects::default()).is_err());
+        assert!(enter(&mut state, phase) && execute(&mut state, None, late).is_err());
         state = reloaded(&state);
         let copy = MoveStep::Copy { after: state.keyspace.store().revision(), revisions: Vec::new() };
         assert_eq!(take(&mut state, copy), ![Leading, Draining].contains(&phase));
@@ -145,11 +147,13 @@ fn after_a_restart_of_all_replicas_the_cell_writes_only_once_it_has_seen_the_fen
         .into_iter()
         .for_each(|it| assert!(enter(&mut state, it)));
     for (id, after_restart) in [(1, false), (2, true)] {
-        state.begin_timeline(crate::cells::timeline::BeginTimeline { id, after_restart });
+        crate::testing::execute(&mut state, None, crate::command::BeginTimeline { id, after_restart })
+            .unwrap();
         assert_eq!(call(&mut state, put("a", 0)).is_err(), after_restart);
     }
     assert!(enter(&mut state, Phase::Alone) && call(&mut state, put("a", 0)).is_ok());
-    state.begin_timeline(crate::cells::timeline::BeginTimeline { id: 3, after_restart: true });
+    crate::testing::execute(&mut state, None, crate::command::BeginTimeline { id: 3, after_restart: true })
+        .unwrap();
     assert!(call(&mut state, put("a", 0)).is_err(), "also without a standby");
 }
 
@@ -220,7 +224,12 @@ fn a_restart_remembers_whether_the_standby_had_ended_and_ends_no_lease() {
             !was_alone
                 || take(&mut state, MoveStep::Enter { phase: Alone, revision: None, why: "lost".into() })
         );
-        state.begin_timeline(crate::cells::timeline::BeginTimeline { id: 3, after_restart: true });
+        crate::testing::execute(
+            &mut state,
+            None,
+            crate::command::BeginTimeline { id: 3, after_restart: true },
+        )
+        .unwrap();
         state = reloaded(&state);
         assert_eq!(state.returns_alone(), was_alone);
         state.time_ms += 9_000;

@@ -1,4 +1,4 @@
-//! How long etcd's locks wait for holders that a new history does not know.
+//! How long etcd's locks wait, under cell version 6, for holders that a new history does not know. `compat/version_6` acts on it.
 //!
 //! A session's lease has a maximum, but a client of etcd chooses its own. So the cell remembers the longest one that a lock has had.
 //! A lock that it has never seen probably has the lease of its other contenders, so each of them also waits for its own.

@@ -1,41 +1,27 @@
 //! Each cell kept the progress of others, so that it could show them their rollback.
 
-use serde::{Deserialize, Serialize};
-
 use crate::cells::timeline::Progress;
 use crate::names::path::Path;
 use crate::state::State;
 
 const RECORDS: &str = "/ls/seen/";
 
-/// Records the answer of a listed cell to a declaration.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::exhaustive_structs, reason = "part of the stored format")]
-pub struct NoteProgress {
-    /// The name of the cell.
-    pub cell: String,
-    /// How far it has come.
-    pub progress: Progress,
-}
-
-impl NoteProgress {
-    /// Also forgets the cells that are no longer listed.
-    pub(crate) fn apply(self, state: &mut State) {
-        if !state.is_version_6() {
+impl State {
+    /// Records how far a listed cell has come, and forgets the cells that are no longer listed.
+    pub(crate) fn note_progress(&mut self, cell: &str, progress: Progress) {
+        if !self.is_version_6() {
             return;
         }
-        let encoded = postcard::to_stdvec(&self.progress).expect("numbers can be encoded");
-        state.write_internal(Path::internal(&format!("{RECORDS}{}", self.cell)), encoded.into());
-        let names = state.records_in::<Progress>(RECORDS).map(|(path, _)| path.clone());
+        let encoded = postcard::to_stdvec(&progress).expect("numbers can be encoded");
+        self.write_internal(Path::internal(&format!("{RECORDS}{cell}")), encoded.into());
+        let names = self.records_in::<Progress>(RECORDS).map(|(path, _)| path.clone());
         for path in
-            Vec::from_iter(names.filter(|it| state.cell_map.cell(&it.as_str()[RECORDS.len()..]).is_none()))
+            Vec::from_iter(names.filter(|it| self.cell_map.cell(&it.as_str()[RECORDS.len()..]).is_none()))
         {
-            state.tree.nodes.remove(&path);
+            self.tree.nodes.remove(&path);
         }
     }
-}
 
-impl State {
     /// How far the cell has come.
     #[doc(hidden)]
     pub fn progress(&self) -> Progress {
