@@ -1,24 +1,31 @@
 //! Closes an etcd to everybody but the cell and the operator, by means of its Auth (guarantee V-6).
 //!
-//! An alarm would also block the cell. How to undo the fence is stored in etcd, as the key of a permission, because a key would
-//! make a revision. So the fence can be lifted without the cell. Further permissions hold what [relies](Reliance) on the
-//! fence. Each function can be repeated after an interruption.
+//! The *fence* takes all roles from etcd's users, so that etcd refuses their calls. An alarm would be simpler, but would also
+//! block the cell, which keeps etcd current as its standby. A switch calls [`prepare`] and then [`close`]; [`lift`] undoes both.
+//!
+//! The fence must be undone also if the cell is lost, so its record is in etcd itself. A key would make a revision that the cell
+//! lacks. The record is therefore the role [`NAME`], and each of its parts is the key of one permission:
+//!
+//! | first byte | the key holds |
+//! |---|---|
+//! | 0 or 1 | Auth as it was before |
+//! | 0xfd to 0xff | a part of the [`Reliance`] |
+//!
+//! etcd has no transactions for Auth, and the leader can die between two calls. Each function can therefore be repeated.
 
 use bramah_machine::keyspace::{Auth, Error, ROOT};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
+pub use super::auth_changes::{Changed, NAME, auth_revision, compare_auth};
 use super::cell_user::{CellUser, add_administrator, grant, set_password};
 use super::upstream::{Upstream, unless};
 use crate::methods::{
-    AUTH_DISABLE, AUTH_ENABLE, AUTH_STATUS, ROLE_ADD, ROLE_DELETE, ROLE_GET, ROLE_GRANT_PERMISSION,
-    ROLE_LIST, ROLE_REVOKE_PERMISSION, USER_DELETE, USER_GET, USER_LIST, USER_REVOKE_ROLE,
+    AUTH_DISABLE, AUTH_ENABLE, ROLE_ADD, ROLE_DELETE, ROLE_GET, ROLE_GRANT_PERMISSION,
+    ROLE_REVOKE_PERMISSION, USER_DELETE, USER_REVOKE_ROLE,
 };
 use crate::{Status, pb};
-
-/// The name of the user as which an operator passes the fence, and of the role that records how to undo it.
-pub const NAME: &str = "bramah-fence";
 
 /// How many changes are under way at once, so that they share etcd's syncs.
 const AT_ONCE: usize = 64;
@@ -50,8 +57,14 @@ struct Before {
     is_enabled: bool,
     /// Each user with each of its roles.
     roles: Vec<(String, String)>,
-    /// The hash of the password of `root`, if that user exists.
-    root: Option<Option<Bytes>>,
+    /// `None` if there is no user `root`.
+    root: Option<Root>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Root {
+    /// `None` if it logs in only with a certificate.
+    password_hash: Option<Bytes>,
 }
 
 impl Before {
@@ -59,11 +72,11 @@ impl Before {
         let roles = auth
             .users()
             .flat_map(|(name, user)| user.roles.iter().map(|role| (name.to_owned(), role.clone())));
-        let root = auth.user(ROOT).ok().map(|root| root.password.clone());
+        let root = auth.user(ROOT).ok().map(|root| Root { password_hash: root.password.clone() });
         Before { is_enabled: auth.is_enabled(), roles: roles.collect(), root }
     }
 
-    /// Enabled Auth does not let `root` lose its role.
+    /// The roles that the fence takes away. etcd does not let `root` lose its role, so the fence changes its password instead.
     fn revoked(&self) -> Vec<(String, String)> {
         self.roles.iter().filter(|(user, _)| user != ROOT).cloned().collect()
     }
@@ -73,7 +86,7 @@ fn name(name: &str) -> pb::Name {
     pb::Name { name: name.to_owned() }
 }
 
-fn note() -> pb::RoleName {
+fn role_of_record() -> pb::RoleName {
     pb::RoleName { role: NAME.to_owned() }
 }
 
@@ -81,59 +94,9 @@ async fn revoke(etcd: &Upstream, name: String, role: String) -> Result<(), Statu
     unless(Error::RoleNotGranted, etcd.call(USER_REVOKE_ROLE, &pb::RevokeRoleRequest { name, role }).await)
 }
 
-/// The revision of etcd's Auth; 0 for etcd 3.4, which does not tell it.
-pub async fn auth_revision(etcd: &Upstream) -> Result<u64, Status> {
-    match etcd.is_oldest_version().await? {
-        true => Ok(0),
-        false => Ok(etcd.call(AUTH_STATUS, &pb::Empty {}).await?.auth_revision),
-    }
-}
-
-/// What has happened to etcd's Auth.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Changed {
-    /// As far as etcd tells.
-    Nothing,
-    /// Either a password, or a call of an earlier switch has arrived after the cell gave up on it.
-    MaybePassword,
-    /// Certainly these.
-    UsersOrRoles,
-}
-
-/// Compares etcd with this Auth, which it had at this revision.
-pub async fn compare_auth(etcd: &Upstream, auth: &Auth, revision: u64) -> Result<Changed, Status> {
-    let now = auth_revision(etcd).await?;
-    // etcd may have been upgraded since.
-    let has_revisions = now != 0 && revision != 0;
-    Ok(match () {
-        () if has_revisions && now == revision => Changed::Nothing,
-        () if !has_users_and_roles(etcd, auth).await? => Changed::UsersOrRoles,
-        () if has_revisions => Changed::MaybePassword,
-        () => Changed::Nothing,
-    })
-}
-
-/// Those that a switch adds do not count.
-async fn has_users_and_roles(etcd: &Upstream, auth: &Auth) -> Result<bool, Status> {
-    let (mut users, mut roles) =
-        (etcd.call(USER_LIST, &pb::Empty {}).await?.users, etcd.call(ROLE_LIST, &pb::Empty {}).await?.roles);
-    users.retain(|user| user != NAME && CellUser::move_of(user).is_none());
-    roles.retain(|role| role != NAME);
-    let mut is_equal = users.len() == auth.users().count() && roles.len() == auth.roles().count();
-    for user in users {
-        let roles = etcd.call(USER_GET, &name(&user)).await?.roles;
-        is_equal &= auth.user(&user).is_ok_and(|own| own.roles == roles);
-    }
-    for role in roles.into_iter().filter(|role| role != ROOT) {
-        let granted = etcd.call(ROLE_GET, &pb::RoleName { role: role.clone() }).await?.perm;
-        let has = |grant| granted.contains(&pb::Permission::from(grant));
-        is_equal &=
-            auth.role(&role).is_ok_and(|own| own.grants.len() == granted.len() && own.grants.iter().all(has));
-    }
-    Ok(is_equal)
-}
-
 /// Records the Auth that etcd has and what will rely on the fence, and adds the users that pass it. That keeps nobody out yet.
+///
+/// All of this precedes [`close`]. If a role were taken away first and the cell were then lost, nothing would say whom to give it back.
 pub async fn prepare(
     etcd: &Upstream,
     auth: &Auth,
@@ -146,18 +109,20 @@ pub async fn prepare(
     unless(Error::RoleExists, etcd.call(ROLE_ADD, &name(NAME)).await)?;
     record(etcd, postcard::to_stdvec(&before).expect("it can be encoded")).await?;
     extend(etcd, &Reliance::default(), reliance).await?;
-    for user in [NAME, ROOT].into_iter().filter(|user| *user == NAME || !before.is_enabled) {
-        add_administrator(etcd, user, password).await?;
+    add_administrator(etcd, NAME, password).await?;
+    // etcd enables Auth only if `root` exists and has its role.
+    if !before.is_enabled {
+        add_administrator(etcd, ROOT, password).await?;
     }
     Ok(())
 }
 
-/// Takes all roles away, and changes the password of `root`.
+/// Closes the fence: takes all roles away, changes the password of `root`, and enables Auth. Only then may the cell take writes.
 pub async fn close(etcd: &Upstream, auth: &Auth, own: &CellUser, password: &str) -> Result<(), Status> {
     let before = Before::of(auth);
     let revocations = stream::iter(before.revoked()).map(|(user, role)| revoke(etcd, user, role));
     revocations.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
-    if before.root.flatten().is_some() {
+    if before.root.is_some_and(|root| root.password_hash.is_some()) {
         set_password(etcd, ROOT, own.hash().as_bytes(), Some(password)).await?;
     }
     if !before.is_enabled {
@@ -166,6 +131,7 @@ pub async fn close(etcd: &Upstream, auth: &Auth, own: &CellUser, password: &str)
     Ok(())
 }
 
+/// Adds a part to the record.
 async fn record(etcd: &Upstream, key: Vec<u8>) -> Result<(), Status> {
     let perm = Some(pb::Permission { key: key.into(), ..Default::default() });
     etcd.call(ROLE_GRANT_PERMISSION, &pb::GrantPermissionRequest { name: NAME.to_owned(), perm })
@@ -173,9 +139,9 @@ async fn record(etcd: &Upstream, key: Vec<u8>) -> Result<(), Status> {
         .map(drop)
 }
 
-/// `None` without a fence.
+/// Reads the record; `None` without a fence.
 async fn recorded(etcd: &Upstream) -> Result<Option<(Before, Reliance)>, Status> {
-    let records = match etcd.call(ROLE_GET, &note()).await {
+    let records = match etcd.call(ROLE_GET, &role_of_record()).await {
         Err(status) if status == Error::RoleNotFound.into() => return Ok(None),
         result => result?.perm,
     };
@@ -199,7 +165,7 @@ pub async fn reliance(etcd: &Upstream) -> Result<Option<Reliance>, Status> {
     Ok(recorded(etcd).await?.map(|(_, reliance)| reliance))
 }
 
-/// Records what etcd does not know yet.
+/// Adds to the record what `now` has and `known` lacks.
 pub async fn extend(etcd: &Upstream, known: &Reliance, now: &Reliance) -> Result<(), Status> {
     for replica in now.replicas.iter().filter(|it| !known.replicas.contains(it)) {
         record(etcd, [&[REPLICA], replica.as_bytes()].concat()).await?;
@@ -209,6 +175,7 @@ pub async fn extend(etcd: &Upstream, known: &Reliance, now: &Reliance) -> Result
     }
     if now.lock_ttl > known.lock_ttl {
         let key = |ttl: u64| [&[LOCK_TTL], ttl.to_string().as_bytes()].concat();
+        // The longer time is added first. With neither in the record, `unfence` would not wait for the holders of locks.
         record(etcd, key(now.lock_ttl)).await?;
         if known.lock_ttl > 0 {
             let shorter = pb::RevokePermissionRequest {
@@ -222,8 +189,15 @@ pub async fn extend(etcd: &Upstream, known: &Reliance, now: &Reliance) -> Result
     Ok(())
 }
 
-/// Undoes all but the [`CellUser`], and asks `may_go_on` before each step. etcd 3.4 needs the password of `root` in plain text. Returns false if
-/// `root` keeps the password of the fence for lack of it.
+/// Lifts the fence, and removes all of it but the [`CellUser`].
+///
+/// etcd 3.4 needs the password of `root` in plain text. Returns false if `root` keeps the password of the fence for lack of it.
+///
+/// It asks `may_go_on` before each step that lets clients in, because the caller may be a deposed leader:
+///
+/// 1. A leader begins to lift the fence, and is paused.
+/// 2. The next leader finishes that. A later switch closes the fence again, and the cell takes writes.
+/// 3. The first leader wakes, and gives the roles back. Both sides would take writes.
 pub async fn lift<F: Future<Output = Result<(), Status>>>(
     etcd: &Upstream,
     root_password: Option<&str>,
@@ -235,7 +209,7 @@ pub async fn lift<F: Future<Output = Result<(), Status>>>(
         if !before.is_enabled {
             etcd.call(AUTH_DISABLE, &pb::Empty {}).await?;
         }
-        if let Some(Some(hash)) = &before.root {
+        if let Some(Root { password_hash: Some(hash) }) = &before.root {
             may_go_on().await?;
             is_complete = set_password(etcd, ROOT, hash, root_password).await?;
         }
@@ -249,7 +223,9 @@ pub async fn lift<F: Future<Output = Result<(), Status>>>(
             revoke(etcd, ROOT.to_owned(), ROOT.to_owned()).await?;
         }
     }
+    // The record goes only when all else is undone, so that an interrupted call can be repeated. The user goes last, because an
+    // operator makes these calls as that user.
     may_go_on().await?;
-    unless(Error::RoleNotFound, etcd.call(ROLE_DELETE, &note()).await)?;
+    unless(Error::RoleNotFound, etcd.call(ROLE_DELETE, &role_of_record()).await)?;
     unless(Error::UserNotFound, etcd.call(USER_DELETE, &name(NAME)).await).map(|()| is_complete)
 }

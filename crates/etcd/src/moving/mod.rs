@@ -13,6 +13,7 @@ mod version;
 mod token;
 mod upstream;
 mod cell_user;
+mod auth_changes;
 pub mod fence;
 mod standing;
 mod direct_clients;

@@ -41,11 +41,13 @@ impl Definition for BeginTimeline {
 
     fn apply(self, Context { state, .. }: Context<'_>) -> Result<(), Refusal> {
         let revision = state.revision();
+        // A leader proposes this again if it gets no answer. The copy must not begin the waits anew.
         if self.after_restart && !state.timelines.contains(self.id) {
             let wait_ms = if planted::is(Bug::RestartWaitsLong) { RECENT_MS } else { RESTART_WAIT_MS };
             state.await_holders(state.time_ms.saturating_add(wait_ms));
             state.doubt_fence_of_etcd();
             state.timelines.restart = Some(Restart {
+                // A second restart may follow a rollback before the clients have returned. The earlier revision then still counts.
                 revision: state.recent_restart().map_or(revision, |earlier| earlier.revision),
                 newest_session: state.sessions.opened,
                 until_ms: state.time_ms.saturating_add(RECENT_MS),

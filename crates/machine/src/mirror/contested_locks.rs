@@ -1,7 +1,11 @@
-//! Keeps a source from granting locks that a holder of its data may grant too (guarantee M-4).
+//! Keeps a source from granting locks that a holder of its data may grant too (guarantee M-4). `holders.rs` explains the terms.
 //!
-//! While all replicas were down, a mirror may have been promoted. So its locks briefly wait for the next declaration. After a
-//! fail-over they are refused, but the data stays writable, because failing back begins with deleting it.
+//! A source that has not been restored withholds locks for two reasons:
+//!
+//! - **A restart of all replicas.** Meanwhile a mirror may have been promoted. The locks in mirrored data therefore wait for the
+//!   holder's next declaration, but only briefly, because an absent holder must not stop the source.
+//! - **A fail-over,** which is a promotion while the source did not answer. It begins a *dispute*: the source refuses the locks
+//!   until an operator has chosen a side. The data stays writable, because failing back begins with deleting it.
 
 use super::holdings::{Holder, Holding, Tenure};
 use super::item::range_of;
@@ -41,7 +45,7 @@ pub fn may_know(state: &State, principal: &Principal, scope: &Scope) -> bool {
 }
 
 impl Holder {
-    /// Those of its fail-overs.
+    /// The embargoes of this holder's open disputes. They have no end.
     pub(crate) fn embargoes(&self, cell: &str) -> impl Iterator<Item = Embargo> {
         let disputed = self.disputes.iter().filter_map(|(_, scope)| scope.clone());
         disputed.map(|scope| Embargo { scope, cause: Cause::FailOver(cell.to_owned()), until_ms: None })
@@ -51,42 +55,80 @@ impl Holder {
 /// What the fail-overs in a declaration mean for this cell.
 #[derive(Default)]
 pub(super) struct Disputes {
-    /// For the record of the holder.
+    /// For the record of the holder: the digest of each fail-over, with its data while the dispute is open.
     pub(super) all: Vec<(u64, Option<Scope>)>,
-    /// The data that was not disputed before.
+    /// The data whose dispute begins now.
     pub(super) begun: Vec<Scope>,
-    /// Some data is in both cells, but the holder may not claim it now.
+    /// Whether some fail-over is [unproven](Dispute::Unproven).
     pub(super) is_unproven: bool,
+}
+
+/// How far the dispute about one fail-over has come.
+enum Dispute {
+    /// Both cells take the data for their own. This cell must end its locks there.
+    Begins,
+    /// This cell refuses the locks in this data.
+    GoesOn(Scope),
+    /// The data has become a mirror here, or an operator has overruled the holder.
+    Settled,
+    /// The holder lacks the right to be believed. This cell only warns, and examines the next declaration again.
+    Unproven,
+    /// The holder lacks that right, but this cell has none of the data, so there is nothing to warn of.
+    Irrelevant,
 }
 
 #[doc(hidden)]
 impl State {
-    /// A fail-over begins one dispute at most. That ends for good when the data becomes a mirror, or an operator overrules it.
     pub(super) fn disputes(
         &self,
         principal: &Principal,
         holdings: &[Holding],
-        before: Option<&Holder>,
+        record: Option<&Holder>,
     ) -> Disputes {
-        let (mut disputes, known) = (Disputes::default(), before.map_or(&[][..], |holder| &holder.disputes));
+        let mut disputes = Disputes::default();
+        // A fail-over from an earlier history is something that a restore has forgotten, which `holders.rs` handles.
         let is_fail_over =
             |it: &&Holding| matches!(it.tenure, Tenure::FailedOver(_)) && it.history == self.history.id;
         for holding in holdings.iter().filter(is_fail_over) {
-            let (digest, is_in_both) = (holding.digest(), self.overlooks(holding));
-            match known.iter().find(|(known, _)| *known == digest) {
-                Some((_, scope)) => disputes.all.push((digest, scope.clone().filter(|_| is_in_both))),
-                None if !is_in_both => disputes.all.push((digest, None)),
-                None if self.may_claim(principal, holding) => {
-                    disputes.all.push((digest, Some(holding.source.clone())));
+            let refused = match self.dispute_about(holding, principal, record) {
+                Dispute::Begins => {
                     disputes.begun.push(holding.source.clone());
+                    Some(holding.source.clone())
                 }
-                None => disputes.is_unproven |= self.has_any_of(&holding.source),
-            }
+                Dispute::GoesOn(scope) => Some(scope),
+                Dispute::Settled => None,
+                Dispute::Unproven => {
+                    disputes.is_unproven = true;
+                    continue;
+                }
+                Dispute::Irrelevant => continue,
+            };
+            disputes.all.push((holding.digest(), refused));
         }
         disputes
     }
 
-    /// For data that has been a mirror. A quick fail-back is over before the next declaration could notice that.
+    fn dispute_about(&self, fail_over: &Holding, principal: &Principal, record: Option<&Holder>) -> Dispute {
+        if !self.overlooks(fail_over) {
+            return Dispute::Settled;
+        }
+        let digest = fail_over.digest();
+        match record.and_then(|record| record.disputes.iter().find(|(known, _)| *known == digest)) {
+            Some((_, Some(scope))) => Dispute::GoesOn(scope.clone()),
+            // A fail-over begins only one dispute. The holder declares it for ever, and would otherwise end the locks again a
+            // second after the operator has overruled it.
+            Some((_, None)) => Dispute::Settled,
+            None if self.may_claim(principal, fail_over) => Dispute::Begins,
+            None if self.has_any_of(&fail_over.source) => Dispute::Unproven,
+            None => Dispute::Irrelevant,
+        }
+    }
+
+    /// Settles the disputes about data that has been a mirror here. The next declaration would come too late for that:
+    ///
+    /// 1. This cell refuses the locks in /jobs. The operator makes /jobs a mirror of the holder, and switches it back.
+    /// 2. All that happens between two declarations, so none finds the mirror. The locks would stay refused in the cell that
+    ///    owns them now.
     pub(super) fn end_disputes(&mut self, target: &Scope) {
         for (cell, mut holder) in Vec::from_iter(self.holders().filter(|_| self.rules.mirrors_end_disputes()))
         {
@@ -108,6 +150,8 @@ impl State {
         }
     }
 
+    /// The data that the holder could take over while this cell is down. Only what the principal may read counts, so that a
+    /// stranger cannot make other locks wait after a restart.
     pub(super) fn shared_among(&self, principal: &Principal, holdings: &[Holding]) -> Vec<Scope> {
         let is_shared = |it: &&Holding| {
             matches!(it.tenure, Tenure::Mirrored | Tenure::Switched(_))
@@ -116,7 +160,10 @@ impl State {
         holdings.iter().filter(is_shared).map(|it| it.source.clone()).collect()
     }
 
-    /// For a restart of all replicas.
+    /// Makes locks wait for the next declaration of each holder, after a restart of all replicas. Without that:
+    ///
+    /// 1. This cell is down. The holder promotes its mirror of /jobs, and later grants the lock /jobs/a.
+    /// 2. This cell starts, and grants /jobs/a too, in the second before the holder's declaration arrives.
     pub(crate) fn await_holders(&mut self, until_ms: u64) {
         for (cell, holder) in self.holders().collect::<Vec<_>>() {
             self.record_holder(&cell, Some(&Holder { is_awaited: true, ..holder }));
@@ -139,6 +186,7 @@ impl State {
     /// Makes the embargoes that a cell causes agree with its new record.
     pub(super) fn update_embargoes(&mut self, cell: &str, holder: Option<&Holder>) {
         let is_awaited = holder.is_some_and(|it| it.is_awaited && !it.shared.is_empty());
+        // The embargoes of disputes are made anew from the record. That of a restart keeps its end while the holder is awaited.
         self.embargoes.lift(|it| it.cause.cell() == Some(cell) && (it.refuses() || !is_awaited));
         self.embargoes.add(holder.into_iter().flat_map(|it| it.embargoes(cell)));
         self.derive_embargoes();

@@ -16,6 +16,7 @@ mod nodes;
 mod command;
 mod step;
 mod administration;
+mod holder_records;
 pub(crate) mod contested_locks;
 pub(crate) mod holders;
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Begins and ends [embargoes](crate::cells::embargoes), and tells of them.
+//! Begins and ends [embargoes](crate::cells::embargoes), and tells of them. An embargo is the record of what the manual calls
+//! withheld locks: those that a client of another cell or of an earlier history may hold (guarantees L-9, M-4).
 
 use super::State;
 use crate::cells::embargoes::{HISTORY_DELAY_MS, Locked, longest};
@@ -47,6 +48,7 @@ impl State {
         if !self.rules.stores_embargoes() {
             return self.delay_all_locks_in_version_6(delay_ms);
         }
+        // The embargoes in the backup are those of the earlier history.
         self.embargoes.lift(|_| true);
         for scope in [Scope::Tree(Path::root()), Scope::Keys(bytes::Bytes::new())] {
             self.withhold(scope, Cause::Restore, delay_ms);
@@ -76,6 +78,7 @@ impl State {
     /// Until when a free lock of the tree is delayed, before the table is asked again.
     pub(super) fn withheld_until(&self, path: &Path) -> Option<u64> {
         let ends = self.embargoes.on(Locked::Node(path)).filter_map(|embargo| match embargo.cause {
+            // This embargo ends with the next declaration, but a lock-delay cannot be shortened. So it is taken in short steps.
             Cause::Restart(_) => {
                 Some(self.rollback_delay().unwrap_or(self.time_ms.saturating_add(AWAITING_STEP_MS)))
             }

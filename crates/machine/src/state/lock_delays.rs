@@ -1,4 +1,14 @@
-//! When a lock-delay begins and ends. It belongs to the name of a lock, and so outlives the node (guarantees L-5, L-8).
+//! When a lock-delay begins and ends (guarantees L-5, L-8).
+//!
+//! A holder that loses its lock without releasing it may still have requests under way, so nobody gets the lock for a while. The
+//! delay belongs to the *name* of the lock. Otherwise a client could delete the node, create it again, and have the lock at once.
+//! The end of a delay is therefore in one of two places:
+//!
+//! - in the [`Lock`], as `free_at_ms`, while the name has one;
+//! - among the *orphaned* delays, after the node was deleted, until somebody waits for a new node of that name.
+//!
+//! A holder that loses its lock to a deletion or an ACL change does not even know that. It is a *former holder*, and its delay
+//! begins only when it confirms the loss. Until then the end is a provisional one, which outlasts any lease.
 
 use std::sync::Arc;
 
@@ -44,6 +54,7 @@ impl State {
         end_ms.saturating_sub(self.time_ms).max(self.withheld_within(&Scope::Tree(top.clone())))
     }
 
+    /// The end of the delay that a deleted node with this name has left, if that is still ahead.
     pub(crate) fn orphaned_delay(&self, path: &Path) -> Option<u64> {
         self.locks.orphaned_delays.by_path.get(path).copied().filter(|end_ms| *end_ms > self.time_ms)
     }
@@ -54,27 +65,35 @@ impl State {
         any && (self.orphaned_delay(path).is_some() || self.delay_of_history(path).is_some())
     }
 
-    /// Moves such a lock-delay to the lock, which must be in the table.
+    /// Moves such a lock-delay to the lock, which must be in the table. Only the delay of a lock wakes its waiters.
     pub(crate) fn inherit_delay(&mut self, path: &Path) {
         if !self.inherits_delay(path) {
             return;
         }
-        let of_all = self.delay_of_history(path);
-        if let Some(end_ms) = self.orphaned_delay(path).filter(|_| of_all.is_none() || !path.is_root()) {
+        let of_history = self.delay_of_history(path);
+        // Cell version 6 stores the delay of a restore under the name of the root. If a waiter for the root took it away, all
+        // other locks would be free.
+        let stands_for_all = of_history.is_some() && path.is_root();
+        if let Some(end_ms) = self.orphaned_delay(path).filter(|_| !stands_for_all) {
             self.locks.orphaned_delays.take(path);
             self.set_delay(path, end_ms);
         }
-        of_all.into_iter().for_each(|end_ms| self.delay_lock(path, end_ms));
+        if let Some(end_ms) = of_history {
+            self.delay_lock(path, end_ms);
+        }
     }
 
     /// Makes the lock-delay of a lock in the table last until then, or longer.
     pub(crate) fn delay_lock(&mut self, path: &Path, end_ms: u64) {
+        // The last former holder's confirmation replaces the end by the one that is kept with them. Without this, it would also
+        // shorten a delay that has begun meanwhile, such as that of another holder whose session has expired.
         if let Some(former) = self.locks.former_holders.by_path.get_mut(path) {
             former.free_at_ms = former.free_at_ms.max(end_ms);
         }
         self.set_delay(path, self.lock(path).map_or(0, |lock| lock.free_at_ms).max(end_ms));
     }
 
+    /// Replaces the end of the delay, wherever the name has it. This can also shorten it.
     fn set_delay(&mut self, path: &Path, end_ms: u64) {
         let Some(&instance) = self.locks.by_path.get(path) else {
             return self.locks.orphaned_delays.insert(path.clone(), end_ms);
@@ -84,29 +103,36 @@ impl State {
         self.locks.delays.insert((end_ms, instance));
     }
 
-    /// The holders of a lock that would not know if the present command took it from them.
+    /// The holders of a lock that would not know if the present command took it from them: all but the command's own session.
     pub(crate) fn unaware_holders<'a>(&self, lock: &'a Lock) -> impl Iterator<Item = HandleKey> + use<'a> {
-        let (counts, acting) = (self.rules.awaits_former_holders(), self.acting);
-        lock.holders.keys().copied().filter(move |who| counts && Some(who.0) != acting)
+        let are_awaited = self.rules.awaits_former_holders();
+        let acting = self.acting;
+        lock.holders.keys().copied().filter(move |(session, _)| are_awaited && Some(*session) != acting)
     }
 
-    /// A holder is about to lose its lock without knowing it. Nobody gets the lock until it [confirms](State::confirm_loss)
-    /// that, or until no lease that it has now can be left.
+    /// Makes a holder that is about to lose its lock a former holder. A plain lock-delay would be too short:
+    ///
+    /// 1. A holds /job with a lock-delay of 1 s. It is cut off, and trusts the lock for the 12 s of its lease.
+    /// 2. B deletes /job, creates it again, and gets its lock after 1 s. For 11 s, both act as its holder.
+    ///
+    /// So nobody gets the lock until A [confirms](State::confirm_loss) the loss, or no lease that A has now can be left.
     pub(crate) fn await_confirmation(&mut self, who: HandleKey) {
         let Some(handle) = self.handles.table.get(&who) else { return };
         let Place::Holding { generation } = handle.place else { return };
         if !self.rules.awaits_former_holders() || planted::is(Bug::LossUnconfirmed) {
             return;
         }
-        let (path, delay_ms) = (handle.path.clone(), handle.lock_delay_ms);
-        let before_ms = self.lock(&path).map_or(0, |lock| lock.free_at_ms);
-        let latest_ms = self.time_ms.saturating_add((MAX_LEASE_MS + delay_ms).into());
-        self.set_delay(&path, before_ms.max(latest_ms));
-        self.locks.former_holders.insert(who, LostLock { path, generation, delay_ms }, before_ms);
+        let path = handle.path.clone();
+        let delay_ms = handle.lock_delay_ms;
+        let earlier_end_ms = self.lock(&path).map_or(0, |lock| lock.free_at_ms);
+        let provisional_end_ms = self.time_ms.saturating_add((MAX_LEASE_MS + delay_ms).into());
+        self.set_delay(&path, earlier_end_ms.max(provisional_end_ms));
+        self.locks.former_holders.insert(who, LostLock { path, generation, delay_ms }, earlier_end_ms);
     }
 
     /// A handle no longer relies on its lock. If it is a former holder, its lock-delay begins.
     pub(crate) fn confirm_loss(&mut self, who: HandleKey, events: &mut Vec<Event>) {
+        // A shared lock can have several former holders. The provisional end stays until the last one has confirmed.
         if let Some((path, end_ms)) = self.locks.former_holders.remove(who, self.time_ms) {
             self.set_delay(&path, end_ms);
             self.end_lock_delays(events);
@@ -117,7 +143,7 @@ impl State {
     pub(crate) fn clear_orphaned_delays(&mut self) {
         for _ in 0..CLEARED_PER_COMMAND {
             let Some(path) = self.locks.orphaned_delays.take_ended(self.time_ms) else { return };
-            // A new node may have former holders of its own.
+            // A new node with this name may have lost a holder too. Forgetting that one would keep it from shortening the delay.
             if self.lock(&path).is_none_or(|lock| lock.free_at_ms == 0) {
                 self.locks.former_holders.forget(&path);
             }
@@ -125,6 +151,7 @@ impl State {
     }
 
     /// Refuses to delete nodes that would leave a lock-delay, if there would be too many lock-delays of deleted nodes.
+    /// The table has a limit, and dropping a delay from it would free a lock too early.
     pub(crate) fn check_delays<'a>(
         &self,
         nodes_to_delete: impl Iterator<Item = &'a Path>,
@@ -138,6 +165,7 @@ impl State {
         let Some(lock) = leaving.next() else { return Ok(()) };
         let (added, holders) = match self.rules.awaits_former_holders() {
             true => (1 + leaving.count(), lock.holders.len() as u64),
+            // Older rules assume that all delays of the cell would be orphaned.
             false => (self.locks.delays.len(), 0),
         };
         if orphaned + added <= MAX_ORPHANED_DELAYS {

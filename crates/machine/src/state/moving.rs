@@ -83,7 +83,10 @@ impl State {
         }
     }
 
-    /// For a restart of all replicas. The operator may have given the cell up, and lifted the fence.
+    /// Stops serving after a restart of all replicas, until the leader has looked at etcd's fence. Without that:
+    ///
+    /// 1. The cell is in charge, and goes down. The operator gives it up with `bramah etcd unfence`, and clients return to etcd.
+    /// 2. The cell starts again, and takes writes and grants locks beside etcd.
     pub(crate) fn doubt_fence_of_etcd(&mut self) {
         let Some(link) = self.etcd_link().map(|link| Link::clone(link)) else { return };
         let why = match link.phase {
@@ -95,7 +98,7 @@ impl State {
         self.set_etcd_link(Some(Link { why, ..link.entered(Phase::Returning) }));
     }
 
-    /// After the restored moment, either side may have taken over.
+    /// Closes the keyspace of a restored cell until an operator decides. After the restored moment, either side may have taken over.
     pub(crate) fn doubt_etcd_link(&mut self) {
         if let Some(link) =
             self.etcd_link().filter(|link| ![Phase::Discarded, Phase::Restored].contains(&link.phase))

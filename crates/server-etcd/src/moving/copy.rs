@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use super::comparison::has_same_revision;
 use super::leases::{self, LEASE_PAUSE};
-use super::record::{OVERTAKEN, Worked, refusal};
+use super::record::{LastProgress, OVERTAKEN, refusal};
 use crate::linked::Connections;
 use crate::service::Etcd;
 
@@ -41,10 +41,11 @@ type Revision = (i64, Vec<Change>, OwnedSemaphorePermit);
 impl Etcd {
     /// Runs for as long as it is polled.
     pub(super) async fn keep_copy(&self) {
-        self.persist(MoveCause::StalledCopy, |worked| async move { self.copy(&worked).await.err() }).await;
+        self.persist(MoveCause::StalledCopy, |progressed| async move { self.copy(&progressed).await.err() })
+            .await;
     }
 
-    async fn copy(&self, worked: &Worked) -> Result<Infallible, Status> {
+    async fn copy(&self, progressed: &LastProgress) -> Result<Infallible, Status> {
         self.barrier().await?;
         let etcd = self.connections().await?;
         let (link, keyspace) = self.linked_keyspace()?;
@@ -82,7 +83,7 @@ impl Etcd {
         let Err(status) = tokio::select! {
             ended = reading => ended,
             ended = self.write_revisions(&etcd.inside, receiver) => return ended,
-            ended = self.supervise_copy(&etcd, worked) => ended,
+            ended = self.supervise_copy(&etcd, progressed) => ended,
         };
         Err(etcd.inside.failed(&client, status).into())
     }
@@ -166,7 +167,11 @@ impl Etcd {
     }
 
     /// Notices a watch that is silent, and copies what is in no event.
-    async fn supervise_copy(&self, etcd: &Connections, worked: &Worked) -> Result<Infallible, Status> {
+    async fn supervise_copy(
+        &self,
+        etcd: &Connections,
+        progressed: &LastProgress,
+    ) -> Result<Infallible, Status> {
         let mut last = (self.revision(), Instant::now());
         loop {
             let ours = self.revision();
@@ -187,7 +192,7 @@ impl Etcd {
             let (reached, compacted) = (keyspace.store().revision(), keyspace.store().compacted());
             drop(keyspace);
             if reached >= theirs || reached > last.0 {
-                (last, *worked.lock()) = ((reached, Instant::now()), Instant::now());
+                (last, *progressed.lock()) = ((reached, Instant::now()), Instant::now());
             } else if last.1.elapsed() < SILENCE_LIMIT {
                 continue;
             } else {

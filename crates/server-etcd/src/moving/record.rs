@@ -1,4 +1,7 @@
-//! Reads and changes the replicated record of the move.
+//! Reads and changes the replicated record of the move, which is its [`Link`].
+//!
+//! A leader changes the record only by steps that name a *turn*, and the state machine refuses a step of an earlier turn. etcd
+//! makes no such check, so the leader [confirms its turn](Etcd::confirm_turn) before it changes etcd's fence.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +25,8 @@ use crate::service::Etcd;
 /// Within this time, etcd replaces a member that has failed. Whatever takes longer is tried anew, or reported.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
-/// When a duty last got on.
-pub(super) type Worked = Arc<Mutex<Instant>>;
+/// When a duty last made progress.
+pub(super) type LastProgress = Arc<Mutex<Instant>>;
 
 pub(super) const OVERTAKEN: Status = Status::of(Code::Aborted, "the move has gone on meanwhile");
 
@@ -40,15 +43,15 @@ pub(super) fn explained(status: &Status) -> String {
 }
 
 impl Etcd {
-    /// Repeats a duty for ever. Its errors are reported once it has not got on for a while.
+    /// Repeats a duty for ever. Its errors are reported once it has made no progress for [`PATIENCE`].
     pub(super) async fn persist<F: Future<Output = Option<Status>>>(
         &self,
         trouble: fn(String) -> MoveCause,
-        duty: impl Fn(Worked) -> F,
+        duty: impl Fn(LastProgress) -> F,
     ) {
-        let (mut backoff, worked) = (Backoff::up_to(LOOK_EVERY), Arc::new(Mutex::new(Instant::now())));
+        let (mut backoff, progressed) = (Backoff::up_to(LOOK_EVERY), Arc::new(Mutex::new(Instant::now())));
         loop {
-            match duty(Arc::clone(&worked)).await.filter(|_| worked.lock().elapsed() >= PATIENCE) {
+            match duty(Arc::clone(&progressed)).await.filter(|_| progressed.lock().elapsed() >= PATIENCE) {
                 Some(status) => {
                     let _ = self.report(None, Some(trouble(explained(&status)))).await;
                 }
@@ -74,11 +77,12 @@ impl Etcd {
         self.linked.to(&*self.link().ok_or(OVERTAKEN)?).await
     }
 
-    /// The same, with the files as they are now. An operator may just have corrected them.
+    /// The connections to etcd, with the credentials as their files have them now. An operator may just have corrected those.
     pub(super) async fn reread_connections(&self) -> Result<Arc<Connections>, Status> {
         self.linked.reread(&*self.link().ok_or(OVERTAKEN)?).await
     }
 
+    /// What `bramah etcd unfence` must know if it has to lift the fence without this cell.
     pub(super) fn reliance(&self) -> Reliance {
         let cell = &self.front.cell;
         let replicas = cell.members().into_iter().map(|(_, member, _)| member.client_address);
@@ -100,13 +104,15 @@ impl Etcd {
         until_state(&self.front.cell, |state| state.etcd_link().is_none_or(|link| link.turn != turn)).await;
     }
 
-    /// Fails unless this is still the turn, by the leader's word.
+    /// Fails unless this is still the turn. It asks the present leader, because a deposed one still has the old turn in its own
+    /// state. That one could otherwise lift a fence on which the cell relies again.
     pub(super) async fn confirm_turn(&self, turn: u64) -> Result<(), Status> {
         self.barrier().await?;
         self.link().filter(|link| link.turn == turn).map(drop).ok_or(OVERTAKEN)
     }
 
-    /// Applies an entry here. Unlike a barrier, the first one notes a restart of all replicas.
+    /// Waits until this replica has applied a new entry. A barrier is not enough after a restart of all replicas, because only
+    /// the first new entry notes that restart. Until then the record says that the cell is in charge, although the fence may be gone.
     pub(super) async fn pass_entry(&self) -> Result<(), Status> {
         let request = Request { identity: Identity::Anonymous, command: Command::PassTime };
         let outcome = self.front.cell.propose(&request, Instant::now() + CALL_LIMIT).await;
@@ -114,6 +120,7 @@ impl Etcd {
         self.barrier().await
     }
 
+    /// Proposes a step for this turn, and waits until it is applied.
     pub(super) async fn take_step(&self, turn: u64, step: MoveStep) -> Result<(), Status> {
         let outcome =
             propose_tagged(&self.front.cell, &Move { turn, step }, Instant::now() + CALL_LIMIT).await;
@@ -164,6 +171,7 @@ impl Etcd {
     /// The revision of etcd, by a linearizable read.
     pub(super) async fn revision_of_etcd(&self, etcd: &Connections) -> Result<i64, Status> {
         let header = etcd.inside.header().await?;
+        // A new etcd may have been set up at the same addresses. Its revisions have nothing to do with the copy.
         match self.link().ok_or(OVERTAKEN)?.cluster == header.cluster_id {
             true => Ok(header.revision),
             false => Err(refusal("another etcd cluster answers at the addresses of the move")),

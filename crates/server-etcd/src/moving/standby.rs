@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use super::burst::{Burst, MAX_REVISIONS, changes_of};
 use super::comparison::has_same_revision;
 use super::leases::{self, AT_ONCE, LEASE_PAUSE};
-use super::record::{OVERTAKEN, PATIENCE, Worked};
+use super::record::{LastProgress, OVERTAKEN, PATIENCE};
 use super::{messages, pauses};
 use crate::service::Etcd;
 
@@ -77,8 +77,8 @@ impl Delay {
 impl Etcd {
     /// Runs for as long as it is polled.
     pub(super) async fn keep_standby(&self) {
-        self.persist(MoveCause::StalledStandby, |worked| async move {
-            let (phase, why) = match self.replay(&worked).await {
+        self.persist(MoveCause::StalledStandby, |progressed| async move {
+            let (phase, why) = match self.replay(&progressed).await {
                 Err(Stop::Interrupted(status)) => return Some(status),
                 Err(Stop::Ended(why)) => (Phase::Alone, Some(why)),
                 Err(Stop::Unfenced) => (Phase::Unfenced, None),
@@ -88,7 +88,7 @@ impl Etcd {
         .await;
     }
 
-    async fn replay(&self, worked: &Worked) -> Result<Infallible, Stop> {
+    async fn replay(&self, progressed: &LastProgress) -> Result<Infallible, Stop> {
         self.barrier().await?;
         let etcd = self.connections().await?;
         let (revision, leases) = (self.revision_of_etcd(&etcd).await?, leases::ids(&etcd.inside).await?);
@@ -138,7 +138,7 @@ impl Etcd {
             }
             drop(keyspace);
             if gets_on {
-                *worked.lock() = Instant::now();
+                *progressed.lock() = Instant::now();
             }
             let (reached, turn) = (standby.revision, Some(link.turn));
             let news = until_state(&self.front.cell, move |state| {

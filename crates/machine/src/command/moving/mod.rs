@@ -1,4 +1,7 @@
-//! `Move`: a step of the live move from etcd. Only replicas send it (guarantee V-6).
+//! `Move`: a step of the live move from etcd (guarantee V-6). `server-etcd/moving/mod.rs` draws the phases, and takes the steps.
+//!
+//! The *fence* closes etcd to its clients. A leader closes and lifts it outside the log, so each step is checked here against the
+//! record as it is when the step is applied.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -114,51 +117,45 @@ impl Definition for Move {
         if let MoveStep::Begin { addresses, advertised, cluster, secret } = step {
             return state.begin_move(addresses, advertised, cluster, secret, turn);
         }
-        let overtaken = || Refusal::invalid("the move has gone on meanwhile; see `bramah etcd status`");
-        let mut link =
-            state.etcd_link().filter(|link| link.turn == turn).ok_or_else(overtaken)?.as_ref().clone();
-        let (current, is_copy) = (state.keyspace.store().revision(), link.phase.is_at_etcd());
-        let (step, typed) = match step {
+        // A phase can return, so a step names the turn, and not the phase:
+        //
+        // 1. A leader closes the fence, and its step into `Leading` is delayed.
+        // 2. The next leader gives that switch up, and lifts the fence. Later another switch reaches `Switching`.
+        // 3. The old step arrives before the fence is closed again. Both sides would take writes.
+        let link = state.etcd_link().filter(|link| link.turn == turn).ok_or_else(overtaken)?;
+        let mut link = Link::clone(link);
+        let is_copy = link.phase.is_at_etcd();
+        let revision_here = state.keyspace.store().revision();
+
+        let (step, typed_cause) = match step {
             MoveStep::Because(cause, then) if state.rules.types_move_causes() => {
                 (then.with_text(String::new()), Some(cause))
             }
             step => (step, None),
         };
-        let cause = |text| typed.or(MoveCause::of_text(text));
+        let cause = |text| typed_cause.or(MoveCause::of_text(text));
         match step {
-            MoveStep::Enter { phase, revision, why }
-                if link.phase.may_become(phase)
-                    && revision.is_none_or(|it| it == current && link.difference.is_none()) =>
-            {
-                match phase {
-                    // Clients may have renewed them until now, in etcd.
-                    Phase::Leading => state.keyspace.leases.renew_all(state.time_ms),
-                    // Nobody could renew them meanwhile.
-                    Phase::Alone
-                        if link.phase == Phase::Returning && state.rules.renews_leases_on_return() =>
-                    {
-                        state.keyspace.leases.renew_all(state.time_ms);
-                    }
-                    Phase::Following => link.lock_ttl = 0,
-                    Phase::Discarded => state.keyspace.clear(),
-                    _ => {}
-                }
-                link = Link {
-                    why: cause(why),
-                    reached: revision.unwrap_or(link.reached),
-                    ..link.entered(phase)
-                };
+            MoveStep::Enter { phase, revision, why } => {
+                link = Link { why: cause(why), ..state.enter_phase(link, phase, revision)? }
             }
+            // A step that is sent twice finds a later revision, and would repeat its changes. After a difference, the same changes
+            // would give other results than they did in etcd.
             MoveStep::Copy { after, revisions }
-                if is_copy && after == current && link.difference.is_none() =>
+                if is_copy && after == revision_here && link.difference.is_none() =>
             {
                 return state.copy_revisions(revisions, effects);
             }
             MoveStep::Align { leases, compacted } if is_copy => {
                 leases.into_iter().for_each(|(id, ttl)| state.keyspace.copy_lease(id, ttl, state.time_ms));
-                state.keyspace.store.compacted = state.keyspace.store.compacted.max(compacted.min(current));
+                // etcd may have compacted revisions that the copy has not reached yet.
+                state.keyspace.store.compacted =
+                    state.keyspace.store.compacted.max(compacted.min(revision_here));
             }
-            MoveStep::Report { reached, trouble } => (link.reached, link.trouble) = (reached, cause(trouble)),
+            MoveStep::Report { reached, trouble } => {
+                link.reached = reached;
+                link.trouble = cause(trouble);
+            }
+            // The first difference stays. A later comparison may cover other keys, and must not allow a switch.
             MoveStep::Compared { .. } if link.difference.is_some() => {}
             MoveStep::Compared { revision, difference } => match cause(difference) {
                 None => link.compared = revision,
@@ -168,7 +165,8 @@ impl Definition for Move {
             MoveStep::SetFenceDigest(digest) => link.fence_digest = Some(digest),
             MoveStep::SetMembers(advertised) => link.follow_members(advertised),
             MoveStep::SetPauses { bcrypt_cost, shortest_ttl } => {
-                (link.bcrypt_cost, link.shortest_ttl) = (bcrypt_cost, shortest_ttl)
+                link.bcrypt_cost = bcrypt_cost;
+                link.shortest_ttl = shortest_ttl;
             }
             MoveStep::SetLockTtl(ttl) => {
                 link.lock_ttl = link.lock_ttl.max(ttl);
@@ -177,25 +175,19 @@ impl Definition for Move {
                     _ => state.note_lock_ttl(ttl),
                 }
             }
-            // All leases begin anew if the cell takes charge.
+            // The copy needs no renewal, because all its leases begin anew if the cell takes charge.
             MoveStep::Renew { .. } if is_copy => return Ok(()),
+            // etcd has renewed the lease during a switch back, which may still be given up. If the lease has ended here, the
+            // client must not hear that it was renewed.
             MoveStep::Renew { id, ttl } => {
                 let is_renewed = state.keyspace.repeat_renewal(id, ttl, &state.embargoes, state.time_ms);
                 return is_renewed.then_some(()).ok_or_else(overtaken);
             }
-            MoveStep::End
-                if !is_copy && !matches!(link.phase, Phase::Copying | Phase::Draining | Phase::Unfenced) =>
-            {
-                if link.phase == Phase::Returning && state.is_version_6() {
-                    state.await_leases(Bytes::new(), state.time_ms);
-                }
-                if !link.phase.is_writable() {
-                    state.keyspace.leases.renew_all(state.time_ms);
-                }
-                state.set_etcd_link(None);
-                return Ok(());
-            }
-            _ => return Err(overtaken()),
+            MoveStep::End => return state.end_move(link.phase),
+            MoveStep::Begin { .. }
+            | MoveStep::Copy { .. }
+            | MoveStep::Align { .. }
+            | MoveStep::Because(..) => return Err(overtaken()),
         }
         state.count_keyspace();
         state.set_etcd_link(Some(link));
@@ -213,7 +205,58 @@ impl Move {
     }
 }
 
+fn overtaken() -> Refusal {
+    Refusal::invalid("the move has gone on meanwhile; see `bramah etcd status`")
+}
+
 impl State {
+    /// Returns the record in the next phase. A step that changes the side in charge names the last revision of the other side.
+    fn enter_phase(&mut self, mut link: Link, next: Phase, revision: Option<i64>) -> Result<Link, Refusal> {
+        // If etcd stops at revision 900 and the copy is at 897, the cell would lose three writes and use their revisions again.
+        let is_equal = |revision| revision == self.keyspace.store().revision() && link.difference.is_none();
+        if !link.phase.may_become(next) || !revision.is_none_or(is_equal) {
+            return Err(overtaken());
+        }
+        match (link.phase, next) {
+            // Clients have renewed their leases in etcd, or could not renew them at all. The deadlines here are older, and would
+            // end locks that their holders still trust.
+            (_, Phase::Leading) => self.keyspace.leases.renew_all(self.time_ms),
+            (Phase::Returning, Phase::Alone) if self.rules.renews_leases_on_return() => {
+                self.keyspace.leases.renew_all(self.time_ms)
+            }
+            (_, Phase::Following) => link.lock_ttl = 0,
+            (_, Phase::Discarded) => self.keyspace.clear(),
+            _ => {}
+        }
+        Ok(Link { reached: revision.unwrap_or(link.reached), ..link.entered(next) })
+    }
+
+    /// Removes the record, after which the keyspace takes writes like that of any cell.
+    fn end_move(&mut self, phase: Phase) -> Result<(), Refusal> {
+        match phase {
+            // etcd takes writes, or may do so in a moment. Both sides would then grant locks.
+            Phase::Copying
+            | Phase::Following
+            | Phase::Preparing
+            | Phase::Switching
+            | Phase::Draining
+            | Phase::Opening
+            | Phase::Unfenced => {
+                return Err(overtaken());
+            }
+            Phase::Leading | Phase::Alone => {}
+            // An operator has decided for a keyspace that served nobody, so its clients could not renew their leases.
+            Phase::Restored | Phase::Discarded | Phase::Returning => {
+                if phase == Phase::Returning && self.is_version_6() {
+                    self.await_leases(Bytes::new(), self.time_ms);
+                }
+                self.keyspace.leases.renew_all(self.time_ms);
+            }
+        }
+        self.set_etcd_link(None);
+        Ok(())
+    }
+
     fn begin_move(
         &mut self,
         addresses: Vec<String>,
@@ -272,7 +315,8 @@ impl State {
             ));
         }
         for (done, changes) in revisions.into_iter().enumerate() {
-            // etcd ends leases by itself, but a waiter learns of its turn only from the copy (guarantee M-4).
+            // etcd knows of no embargo, and ends a holder's lease by itself. But the next waiter learns of its turn from its watch,
+            // which this copy serves. Holding the revision back thus withholds a lock that another cell may grant (guarantee M-4).
             if changes.iter().any(|it| self.keyspace.passes_on_lock(it, &self.embargoes)) {
                 if done > 0 {
                     break;
