@@ -20,6 +20,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use cli::{Cli, Command, Helper};
+use command::{coordinate, data, helpers, install, operate, other_cells, run_cell, secure};
 use output::{Exit, Failure, Printer};
 
 /// Runs the command line, and returns the exit code.
@@ -62,59 +63,59 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
             clap_complete::generate(args.shell, &mut Cli::command(), "bramah", &mut script);
             printer.bytes(&script)
         }
-        Command::ManPages(args) => command::man_pages::run(&shared, &args),
+        Command::ManPages(args) => install::man_pages::run(&shared, &args),
         Command::Settings => printer.bytes(settings::page::page().as_bytes()),
-        Command::Init(args) => command::init::run(&shared, args),
-        Command::Server(args) => block_on(command::server::run(args)),
-        Command::Check(args) => block_on(command::check::run(&shared, args)),
-        Command::Dev(args) => block_on(command::dev::run(&shared, args)),
-        Command::Proxy(args) => block_on(command::proxy::run(&shared, args)),
-        Command::Agent(args) => block_on(command::agent::run(&shared, args)),
+        Command::Init(args) => run_cell::init::run(&shared, args),
+        Command::Server(args) => block_on(run_cell::server::run(args)),
+        Command::Check(args) => block_on(run_cell::check::run(&shared, args)),
+        Command::Dev(args) => block_on(run_cell::dev::run(&shared, args)),
+        Command::Proxy(args) => block_on(coordinate::proxy::run(&shared, args)),
+        Command::Agent(args) => block_on(coordinate::agent::run(&shared, args)),
         Command::Demo(args) => block_on(demo::run(&shared, args)),
-        Command::Counter(args) => block_on(command::counter::run(&shared, args)),
-        Command::Get(args) => block_on(command::data::get(&shared, args)),
-        Command::Set(args) => block_on(command::data::set(&shared, args)),
-        Command::Mkdir(args) => block_on(command::tree::mkdir(&shared, args)),
-        Command::Ls(args) => block_on(command::data::ls(&shared, args)),
-        Command::Stat(args) => block_on(command::tree::stat(&shared, args)),
-        Command::Cp(args) => block_on(command::copy::run(&shared, args)),
-        Command::Rm(args) => block_on(command::data::rm(&shared, args)),
-        Command::Tree(args) => block_on(command::show_tree::run(&shared, args)),
-        Command::Lock(args) => block_on(command::lock::run(&shared, args)),
-        Command::Queue(command) => block_on(command::queue::run(&shared, command)),
-        Command::Elect(args) => block_on(command::elect::run(&shared, args)),
-        Command::Watch(args) => block_on(command::watch::run(&shared, args)),
-        Command::Txn(args) => block_on(command::txn::run(&shared, args)),
-        Command::Acl(args) => block_on(command::acl::run(&shared, args)),
-        Command::Du(args) => block_on(command::usage::run(&shared, args)),
-        Command::Quota(args) => block_on(command::quota::run(&shared, args)),
-        Command::Service(args) => block_on(command::service::run(&shared, args)),
-        Command::Route(args) => block_on(command::route::run(&shared, args)),
-        Command::Run(args) => block_on(command::run_service::run(&shared, args)),
-        Command::Session(args) => block_on(command::session::run(&shared, args)),
-        Command::Cell(args) => block_on(command::cells::cell(&shared, args)),
-        Command::Mount(args) => block_on(command::cells::mount(&shared, args)),
+        Command::Counter(args) => block_on(data::counter::run(&shared, args)),
+        Command::Get(args) => block_on(data::get::run(&shared, args)),
+        Command::Set(args) => block_on(data::set::run(&shared, args)),
+        Command::Mkdir(args) => block_on(data::mkdir::run(&shared, args)),
+        Command::Ls(args) => block_on(data::ls::run(&shared, args)),
+        Command::Stat(args) => block_on(data::stat::run(&shared, args)),
+        Command::Cp(args) => block_on(data::cp::run(&shared, args)),
+        Command::Rm(args) => block_on(data::rm::run(&shared, args)),
+        Command::Tree(args) => block_on(data::tree::run(&shared, args)),
+        Command::Lock(args) => block_on(coordinate::lock::run(&shared, args)),
+        Command::Queue(command) => block_on(coordinate::queue::run(&shared, command)),
+        Command::Elect(args) => block_on(coordinate::elect::run(&shared, args)),
+        Command::Watch(args) => block_on(data::watch::run(&shared, args)),
+        Command::Txn(args) => block_on(data::txn::run(&shared, args)),
+        Command::Acl(args) => block_on(secure::acl::run(&shared, args)),
+        Command::Du(args) => block_on(operate::du::run(&shared, args)),
+        Command::Quota(args) => block_on(operate::quota::run(&shared, args)),
+        Command::Service(args) => block_on(coordinate::service::run(&shared, args)),
+        Command::Route(args) => block_on(coordinate::route::run(&shared, args)),
+        Command::Run(args) => block_on(coordinate::run::run(&shared, args)),
+        Command::Session(args) => block_on(operate::session::run(&shared, args)),
+        Command::Cell(args) => block_on(other_cells::cell::run(&shared, args)),
+        Command::Mount(args) => block_on(other_cells::mount::run(&shared, args)),
         Command::Tied(args) => run_helper(&Helper::Tied(args)),
         Command::Supervise(args) => run_helper(&Helper::Supervise(args)),
         Command::Listen(args) => run_helper(&Helper::Listen(args)),
-        Command::Interrupted => command::job::interrupted(),
-        Command::Token(args) => block_on(command::token::run(&shared, args)),
-        Command::Cert(args) => command::cert::run(&shared, args),
-        Command::Member(args) => block_on(command::member::run(&shared, args)),
-        Command::Mirror(args) => block_on(command::mirror::run(&shared, args)),
-        Command::Snapshot(args) => block_on(command::snapshot::run(&shared, args)),
-        Command::Etcd(args) => block_on(command::etcd::run(&shared, args)),
-        Command::Status(args) => block_on(command::status::run(&shared, args)),
-        Command::Ready(args) => block_on(command::ready::run(&shared, &args)),
-        Command::Top(args) => block_on(command::top::run(&shared, args)),
+        Command::Interrupted => helpers::job::interrupted(),
+        Command::Token(args) => block_on(secure::token::run(&shared, args)),
+        Command::Cert(args) => secure::cert::run(&shared, args),
+        Command::Member(args) => block_on(operate::member::run(&shared, args)),
+        Command::Mirror(args) => block_on(other_cells::mirror::run(&shared, args)),
+        Command::Snapshot(args) => block_on(operate::backup::run(&shared, args)),
+        Command::Etcd(args) => block_on(other_cells::etcd::run(&shared, args)),
+        Command::Status(args) => block_on(operate::status::run(&shared, args)),
+        Command::Ready(args) => block_on(operate::ready::run(&shared, &args)),
+        Command::Top(args) => block_on(operate::top::run(&shared, args)),
     }
 }
 
 fn run_helper(helper: &Helper) -> Result<(), Failure> {
     match helper {
-        Helper::Tied(args) => command::tied::run(args),
-        Helper::Supervise(args) => block_on(command::job::supervise(args)),
-        Helper::Listen(args) => block_on(command::job::listen(args)),
+        Helper::Tied(args) => helpers::tied::run(args),
+        Helper::Supervise(args) => block_on(helpers::job::supervise(args)),
+        Helper::Listen(args) => block_on(helpers::job::listen(args)),
     }
 }
 
@@ -123,7 +124,7 @@ fn run_helper(helper: &Helper) -> Result<(), Failure> {
 fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::refused(format!("cannot start: {error}")))?;
-    runtime.block_on(command::trace::in_trace_of_caller(command))
+    runtime.block_on(helpers::trace::in_trace_of_caller(command))
 }
 
 /// Help and version are results; everything else means wrong usage.

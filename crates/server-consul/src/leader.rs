@@ -14,7 +14,7 @@ use bramah_machine::mirror::Scope;
 use bramah_machine::{Path, State};
 use bramah_server_front::LOOK_EVERY;
 use bramah_server_front::expiry::{Due, Expiry};
-use bramah_server_front::warnings::room::CONSUL;
+use bramah_server_front::reports::warnings::room::CONSUL;
 use bramah_wire::registry::ROOT;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;

@@ -8,7 +8,7 @@ use bramah_etcd::{Status, pb};
 use bramah_machine::keyspace::{Branches, Delete, Error, KeyRange, Operation, Put, Step, Txn};
 use bramah_server_front::admission::Budget;
 use bramah_server_front::dialer::Dialer;
-use bramah_server_front::overview::Overview;
+use bramah_server_front::reports::overview::Overview;
 use bramah_server_front::testing::{alone, connection, front};
 use futures_util::{FutureExt, TryStreamExt};
 use tempfile::TempDir;

@@ -6,7 +6,7 @@ use bramah_cell::internal::next_tick;
 use bramah_server_front::LOOK_EVERY;
 use bramah_server_front::calls::Front;
 use bramah_server_front::dialer::Dialer;
-use bramah_server_front::overview::Overview;
+use bramah_server_front::reports::overview::Overview;
 
 use crate::entry::interfaces::EtcdFront;
 use crate::moving::carry_out_move;

@@ -2,7 +2,7 @@
 //!
 //! A front end implements [`protocol::Protocol`]. It authenticates callers with `identity`, and limits their request rates
 //! and memory with `admission`. `calls` executes single calls for gRPC and for the HTTP API. `translate` turns messages
-//! into commands, and outcomes into messages.
+//! into commands, and outcomes into messages. `reports` has all that only tells what the replica does.
 //!
 //! **Unstable.** This is a part of `bramah-server`, which exports what programs may use. All else can change in any release.
 
@@ -13,25 +13,19 @@
     reason = "the crate is unstable"
 )]
 
-pub mod process;
 pub mod identity;
 pub mod admission;
 pub mod backups;
 pub mod audit;
 mod transport;
-pub mod warnings;
-pub mod metrics;
 pub mod dns_directory;
 pub mod pinned;
 pub mod translate;
-pub mod stores;
 pub mod members;
-pub mod shared_settings;
-pub mod status;
+pub mod reports;
 mod sessions;
 pub mod calls;
 pub mod closing;
-pub mod overview;
 pub mod dialer;
 mod bridges;
 #[cfg(any(test, feature = "testing"))]

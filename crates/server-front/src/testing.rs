@@ -13,7 +13,7 @@ use crate::admission::Admission;
 use crate::calls::Front;
 use crate::calls::observer::Observer;
 use crate::identity::authenticator::{Authenticator, Identity, Policy};
-use crate::status::StatusSources;
+use crate::reports::status::StatusSources;
 use crate::transport::connection::{Connection, Entrance};
 
 /// A cell of one replica, which leads.

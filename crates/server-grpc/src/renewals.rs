@@ -9,7 +9,7 @@ use bramah_machine::{SessionId, State};
 use bramah_server_front::calls::Front;
 use bramah_server_front::identity::authenticator::same_secret;
 use bramah_server_front::keep_alive_batcher::MAX_BATCH;
-use bramah_server_front::metrics::{RequestKind, RequestOutcome};
+use bramah_server_front::reports::metrics::{RequestKind, RequestOutcome};
 use bramah_wire::leases::leases_server::Leases;
 use bramah_wire::leases::{KeepAlive, RenewReply, RenewRequest};
 use tokio::time::Instant;

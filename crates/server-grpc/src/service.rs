@@ -7,7 +7,7 @@ use bramah_server_front::calls::{Deduplication, Front, SingleCall};
 use bramah_server_front::connection::Connection;
 use bramah_server_front::grpc_callers::{identify, refuse_strangers};
 use bramah_server_front::identity::authenticator::Identity;
-use bramah_server_front::metrics::{RequestKind, RequestOutcome};
+use bramah_server_front::reports::metrics::{RequestKind, RequestOutcome};
 use bramah_server_front::{members, translate};
 use bramah_wire::access::access_server::AccessServer;
 use bramah_wire::backup::backup_server::BackupServer;

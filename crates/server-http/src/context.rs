@@ -5,9 +5,9 @@ use std::sync::atomic::AtomicU64;
 
 use bramah_server_front::calls::Front;
 use bramah_server_front::etcd::EtcdService;
-use bramah_server_front::metrics::Traffic;
 use bramah_server_front::mirrors::MirrorReader;
-use bramah_server_front::overview::Overview;
+use bramah_server_front::reports::metrics::Traffic;
+use bramah_server_front::reports::overview::Overview;
 use http::Version;
 use http::request::Parts;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bramah_cell::internal::serving;
 use bramah_cell::{Cell, Outage};
 use bramah_server_front::calls::Front;
-use bramah_server_front::warnings::move_status::dead_copy;
+use bramah_server_front::reports::warnings::move_status::dead_copy;
 use http::StatusCode;
 use http::request::Parts;
 use tokio::time::Instant;

@@ -11,7 +11,7 @@
 //! For locks, the replica takes the steps of the client library (`api/handles.rs`).
 //!
 //! The dashboard uses only this API. For its overview, each replica asks the others for their status once a
-//! second, over the peer port (`server-front/overview`).
+//! second, over the peer port (`server-front/reports/overview`).
 //!
 //! **Unstable.** This is a part of `bramah-server`, which exports what programs may use. All else can change in any release.
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bramah_metrics::MetricsText;
 use bramah_server_front::calls::Front;
 use bramah_server_front::etcd::EtcdService;
-use bramah_server_front::metrics::{Sources, Traffic, write};
+use bramah_server_front::reports::metrics::{Sources, Traffic, write};
 use bytes::Bytes;
 use http::StatusCode;
 use parking_lot::Mutex;

@@ -7,8 +7,8 @@ use bramah_machine::mirror::{
 };
 use bramah_machine::{Path, QuotaKind, Refusal};
 use bramah_server_front::dialer::root_cause;
+use bramah_server_front::reports::warnings::mirror_status::{Now, age_ms, state_of};
 use bramah_server_front::translate::{self, failure, invalid, unavailable};
-use bramah_server_front::warnings::mirror_status::{Now, age_ms, state_of};
 use bramah_wire::mirrors as wire;
 use bramah_wire::mirrors::holding::Tenure as WireTenure;
 use bramah_wire::v1::Failure;

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
 use bramah_server_front::admission::SLOW_CLIENT_LIMIT;
-use bramah_server_front::metrics::Traffic;
+use bramah_server_front::reports::metrics::Traffic;
 use bramah_wire::transport::{self, Listener};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;

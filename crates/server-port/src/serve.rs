@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bramah_server_front::calls::Front;
 use bramah_server_front::connection::{Connection, Entrance};
-use bramah_server_front::metrics::Traffic;
 use bramah_server_front::protocol::Protocol;
+use bramah_server_front::reports::metrics::Traffic;
 use bramah_wire::transport::{self, Listener};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};

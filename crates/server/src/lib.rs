@@ -25,7 +25,7 @@ pub use bramah_server_front::encryption::PortTls;
 pub use bramah_server_front::identity::authority::{Authority, AuthorityError, SignedCertificate};
 pub use bramah_server_front::identity::certificates::CertificateInfo;
 pub use bramah_server_front::identity::revocation::{REVOKED_TOKENS, TokenId, TokenInfo, revoke};
-pub use bramah_server_front::process::panics::report_panics;
+pub use bramah_server_front::reports::process::panics::report_panics;
 pub use bramah_server_relay::{CellProxy, CellProxyConfig};
 pub use options::ServerOptions;
 pub use traces::TraceOptions;

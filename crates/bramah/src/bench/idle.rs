@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::unavailable;
 use crate::cli::{BenchArgs, Shared};
-use crate::command::connect::{cell_builder, status_of_all};
+use crate::command::helpers::connect::{cell_builder, status_of_all};
 use crate::output::{Failure, Printer};
 
 /// The file that each session watches, so that it is not ended because it is idle.

@@ -15,7 +15,7 @@ use twox_hash::XxHash3_64;
 use super::cache::{histogram, quantiles};
 use super::generator::Plan;
 use crate::cli::{BenchArgs, Shared};
-use crate::command::connect::plain_builder;
+use crate::command::helpers::connect::plain_builder;
 use crate::output::{Failure, Printer};
 
 /// The directory, in both cells.

@@ -21,8 +21,8 @@ use bramah_client::transport::Transport;
 use bytes::Bytes;
 
 use crate::cli::{BenchArgs, BenchRoute, Protocol, Shared, Workload};
-use crate::command::connect::{cell_builder, status_of_all};
-use crate::command::etcd_connection::transport;
+use crate::command::helpers::connect::{cell_builder, status_of_all};
+use crate::command::helpers::etcd_connection::transport;
 use crate::output::{Failure, Printer};
 use generator::{Measured, Plan};
 use report::CpuTime;

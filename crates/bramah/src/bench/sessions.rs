@@ -18,7 +18,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::unavailable;
 use crate::cli::{BenchArgs, Protocol, Shared};
-use crate::command::connect::cell_builder;
+use crate::command::helpers::connect::cell_builder;
 use crate::output::{Failure, Printer};
 
 /// The file that each session watches, so that it is not ended because it is idle.

@@ -11,8 +11,8 @@ use bramah_client::{ClientBuilder, ReplicaStatus};
 use tempfile::TempDir;
 
 use crate::cli::ClientTls;
-use crate::command::cert::LocalFiles;
-use crate::command::connect::{plain_builder, status_of_all};
+use crate::command::helpers::connect::{plain_builder, status_of_all};
+use crate::command::secure::cert::LocalFiles;
 
 /// How long a cell may take to elect a leader.
 const START_LIMIT: Duration = Duration::from_secs(30);

@@ -13,7 +13,7 @@ use bramah_client::{Client, ClientBuilder, Route};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::cli::{DemoArgs, Shared};
-use crate::command::server::Signals;
+use crate::command::helpers::process::Signals;
 use crate::output::{Failure, Printer};
 use cell::{CellError, LocalCell};
 use load::Load;

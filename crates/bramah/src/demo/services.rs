@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::cell::LocalCell;
 use crate::cli::{DemoArgs, Shared};
-use crate::command::server::Signals;
+use crate::command::helpers::process::Signals;
 use crate::output::{Failure, Printer};
 use callers::{CallCounts, Callers};
 use instance::HttpInstance;

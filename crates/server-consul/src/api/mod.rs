@@ -14,7 +14,7 @@ use bramah_consul::filter::{Filter, Item};
 use bramah_consul::problem::{Kind, Problem, Result, invalid, unsupported};
 use bramah_consul::{agent_calls, names, registrations};
 use bramah_machine::internal::consul::{Subject, Uuid};
-use bramah_server_front::metrics::RequestKind;
+use bramah_server_front::reports::metrics::RequestKind;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::Method;

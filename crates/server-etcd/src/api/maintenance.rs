@@ -6,7 +6,7 @@ use bramah_etcd::{Code, Status, VERSION, hash_kv, pb};
 use bramah_machine::State;
 use bramah_machine::internal::moving::InCharge;
 use bramah_machine::keyspace::{Alarm, Error, MAX_CALL_BYTES, Operation};
-use bramah_server_front::warnings::move_status;
+use bramah_server_front::reports::warnings::move_status;
 
 use crate::messages::failures;
 use crate::service::{Etcd, Handler};

@@ -7,7 +7,7 @@ use bramah_etcd::{Code, Method, Status, pb};
 use bramah_machine::keyspace::{AuthChange, KeyRange};
 use bramah_server_front::admission::callers::Source;
 use bramah_server_front::connection::Connection;
-use bramah_server_front::metrics::{CountedCall, RequestKind, RequestOutcome};
+use bramah_server_front::reports::metrics::{CountedCall, RequestKind, RequestOutcome};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};

@@ -7,7 +7,7 @@ use bramah_etcd::{Code, Status};
 use bramah_machine::internal::{FENCED, Obstacle};
 use bramah_machine::keyspace::Error;
 use bramah_server_front::calls::outage_failure;
-use bramah_server_front::metrics::RequestOutcome;
+use bramah_server_front::reports::metrics::RequestOutcome;
 use bramah_wire::v1::{self, failure};
 
 pub(crate) fn of_proposal(error: &ProposeError) -> Status {

@@ -118,7 +118,7 @@ mod tests {
     use bramah_etcd::pb::compare::TargetUnion;
     use bramah_machine::keyspace::Operation;
     use bramah_server_front::dialer::Dialer;
-    use bramah_server_front::overview::Overview;
+    use bramah_server_front::reports::overview::Overview;
     use bramah_server_front::testing::{alone, front};
     use rand::{RngExt, SeedableRng};
 

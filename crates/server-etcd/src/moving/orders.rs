@@ -14,7 +14,7 @@ use bramah_machine::internal::moving::{Link, MoveStep, Phase};
 use bramah_machine::keyspace::ROOT;
 use bramah_server_front::LOOK_EVERY;
 use bramah_server_front::etcd::CALL_LIMIT;
-use bramah_server_front::warnings::move_status;
+use bramah_server_front::reports::warnings::move_status;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::burst::expected_rate;

@@ -4,7 +4,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use bramah_server_front::warnings::move_status;
+use bramah_server_front::reports::warnings::move_status;
 use bramah_wire::limits::ARBITER_PRIORITY;
 
 use crate::service::Etcd;

@@ -8,7 +8,7 @@ use bramah_machine::internal::moving::{has_held_history, in_charge};
 use bramah_machine::internal::{SetCapacity, room_for_history};
 use bramah_machine::keyspace::{Operation, Store};
 use bramah_machine::{HISTORY_VERSION, State};
-use bramah_server_front::warnings::room::{is_nearly_full, mebibytes};
+use bramah_server_front::reports::warnings::room::{is_nearly_full, mebibytes};
 use tokio::time::Instant;
 
 use crate::options::EtcdOptions;

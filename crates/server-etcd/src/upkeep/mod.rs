@@ -12,7 +12,7 @@ use bramah_machine::internal::moving::in_charge;
 use bramah_machine::keyspace::Operation;
 use bramah_server_front::LOOK_EVERY;
 use bramah_server_front::expiry::{Due, Expiry};
-use bramah_server_front::warnings::room::HISTORY;
+use bramah_server_front::reports::warnings::room::HISTORY;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 

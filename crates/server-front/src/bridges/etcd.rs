@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::admission::{NoMemory, PoolError};
 use crate::calls::Front;
 pub use crate::calls::writer::CALL_LIMIT;
-use crate::metrics::EtcdCalls;
+use crate::reports::metrics::EtcdCalls;
 use crate::transport::connection::Connection;
 use crate::transport::protocol::Flow;
 

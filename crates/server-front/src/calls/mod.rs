@@ -17,20 +17,23 @@ use bramah_machine::{Conditions, Principal, Request, SessionId};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::admission::Admission;
+use crate::admission::callers::Callers;
 use crate::admission::callers::Source;
 use crate::audit::{Change, Sender};
 use crate::backups::Pieces;
 use crate::calls::batcher::{Batcher, Write};
 use crate::calls::observer::{Observer, describe_members};
 use crate::identity::authenticator::{Authenticator, Identity};
-use crate::metrics::{RequestKind, RequestOutcome};
 use crate::pinned::PinnedStates;
+use crate::reports::metrics::{RequestKind, RequestOutcome};
+use crate::reports::overview;
+use crate::reports::status::{StatusSources, status};
 use crate::sessions::session_addresses::SessionAddresses;
-use crate::status::{StatusSources, status};
 use crate::translate::{self, Caller, Read, Work};
 use crate::{LOOK_EVERY, members};
 
@@ -289,6 +292,24 @@ impl Front {
     pub fn stopped(&self) -> impl Future<Output = ()> + use<> {
         let mut stop = self.stop.clone();
         async move { drop(stop.wait_for(|stop| *stop).await) }
+    }
+}
+
+impl overview::Replica for Front {
+    fn cell(&self) -> &Cell {
+        &self.cell
+    }
+
+    fn callers(&self) -> &Callers {
+        &self.admission.callers
+    }
+
+    fn status(&self) -> BoxFuture<'_, v1::StatusReply> {
+        Box::pin(Front::status(self))
+    }
+
+    fn stopped(&self) -> BoxFuture<'_, ()> {
+        Box::pin(Front::stopped(self))
     }
 }
 

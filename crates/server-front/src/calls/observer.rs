@@ -19,7 +19,7 @@ use tracing::Level;
 
 use crate::admission::recent_clients::RecentClients;
 use crate::audit::{AuditLog, Change, Record, Sender};
-use crate::metrics::{Arrival, RequestCounts};
+use crate::reports::metrics::{Arrival, RequestCounts};
 use crate::translate;
 
 /// The part of the log that has a message for each change.

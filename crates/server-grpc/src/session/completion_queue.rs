@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bramah_cell::internal::Respond;
 use bramah_server_front::admission::Congestion;
-use bramah_server_front::metrics::Arrival;
+use bramah_server_front::reports::metrics::Arrival;
 use tokio::sync::mpsc;
 
 use super::Call;

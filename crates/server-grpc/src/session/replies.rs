@@ -11,7 +11,7 @@ use bramah_cell::{Delivery, ProposeError};
 use bramah_machine::State;
 use bramah_server_front::admission::{Charge, NoMemory};
 use bramah_server_front::calls::Front;
-use bramah_server_front::metrics::Arrival;
+use bramah_server_front::reports::metrics::Arrival;
 use bramah_server_front::translate::{self, Caller, Read};
 use bramah_wire::v1;
 use futures_channel::mpsc;
@@ -350,7 +350,7 @@ fn fits_after(notification: &Notification, reply: &v1::SessionReply) -> bool {
 #[cfg(test)]
 mod tests {
     use bramah_machine::{Change, Event, Path};
-    use bramah_server_front::metrics::RequestKind;
+    use bramah_server_front::reports::metrics::RequestKind;
 
     use super::*;
     use crate::session::CompletionQueue;

@@ -2,7 +2,7 @@
 
 use bramah_server_front::backups::Pieces;
 use bramah_server_front::members::members;
-use bramah_server_front::overview::{CellStatus, Member, Sample};
+use bramah_server_front::reports::overview::{CellStatus, Member, Sample};
 use bramah_wire::v1;
 use bramah_wire::v1::change_members_request::Change;
 use futures_util::stream;

@@ -2,7 +2,7 @@
 
 use bramah_cell::{Interest, Kinds};
 use bramah_machine::{Extent, MAX_CONTENTS_BYTES, Path, Principal, Refusal, SessionId, State};
-use bramah_server_front::metrics::RequestKind;
+use bramah_server_front::reports::metrics::RequestKind;
 use bramah_wire::election;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bramah_machine::NodeKind;
 use bramah_machine::internal::consul::NODES;
-use bramah_server_front::stores::Page;
+use bramah_server_front::reports::stores::Page;
 use bramah_wire::registry::{ROOT, is_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

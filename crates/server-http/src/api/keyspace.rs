@@ -3,7 +3,7 @@
 use bramah_etcd::escape;
 use bramah_machine::State;
 use bramah_machine::keyspace::{Error, KeyRange, Store, Version};
-use bramah_server_front::metrics::keyspace_status;
+use bramah_server_front::reports::metrics::keyspace_status;
 use bramah_wire::v1::failure::Code;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -6,10 +6,11 @@ use bramah_cell::internal::propose_tagged;
 use bramah_machine::internal::{SHARING_VERSION, SetPrefixQuota};
 use bramah_machine::{Quota, State};
 use bramah_server_front::audit::Change;
-use bramah_server_front::metrics::RequestKind;
-use bramah_server_front::overview::BusiestCallers;
-use bramah_server_front::stores::{
-    self, Inventory, LockSummary, Page, Part, SessionSummary, Store, StoreUsage,
+use bramah_server_front::reports::metrics::RequestKind;
+use bramah_server_front::reports::overview::BusiestCallers;
+use bramah_server_front::reports::stores;
+use bramah_server_front::reports::stores::{
+    Inventory, LockSummary, Page, Part, SessionSummary, Store, StoreUsage,
 };
 use bramah_server_front::translate::propose_failure;
 use bramah_wire::v1;

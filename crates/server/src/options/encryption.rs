@@ -6,7 +6,7 @@ use bramah_cell::StartError;
 use bramah_server_front::dialer::Dialer;
 use bramah_server_front::encryption::{PortTls, is_loopback};
 use bramah_server_front::identity::token_keys::TokenKeys;
-use bramah_server_front::shared_settings::SharedSettings;
+use bramah_server_front::reports::shared_settings::SharedSettings;
 use bramah_wire::tls::{AcceptSettings, ConnectSettings, TlsTransport, member_name};
 use bramah_wire::transport::{Tcp, Transport};
 

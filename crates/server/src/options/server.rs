@@ -10,7 +10,7 @@ use bramah_server_consul::ConsulOptions;
 use bramah_server_etcd::EtcdOptions;
 use bramah_server_front::audit::AuditOptions;
 use bramah_server_front::encryption::PortTls;
-use bramah_server_front::process::machine_memory;
+use bramah_server_front::reports::process::machine_memory;
 
 use crate::traces::TraceOptions;
 

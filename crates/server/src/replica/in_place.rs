@@ -7,7 +7,7 @@ use bramah_cell::spans::SpanRecorder;
 use bramah_cell::{Cell, StartError, World};
 use bramah_server_backups::{self as backups, BackupSchedule};
 use bramah_server_front::observer::Observer;
-use bramah_server_front::warnings::Warnings;
+use bramah_server_front::reports::warnings::Warnings;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;

@@ -14,7 +14,7 @@ use bramah_server_backups::{self as backups, BackupSchedule};
 use bramah_server_front::audit::{AuditLog, AuditOptions, Origin};
 use bramah_server_front::dns_directory;
 use bramah_server_front::observer::Observer;
-use bramah_server_front::process::memory_limit::gauge;
+use bramah_server_front::reports::process::memory_limit::gauge;
 use bramah_server_port::within_descriptors;
 use bramah_wire::transport::Transport;
 use futures_util::FutureExt;

@@ -1,7 +1,7 @@
 //! A complete cell for the tests of applications.
 
 use bramah_cell::{Member, ReplicaId, StartError, Tuning};
-use bramah_server_front::process::raise_low_default_of_open_files;
+use bramah_server_front::reports::process::raise_low_default_of_open_files;
 use bramah_wire::transport::ReservedPorts;
 use tempfile::TempDir;
 

@@ -1,0 +1,3 @@
+//! The commands that help to install Bramah.
+
+pub mod man_pages;
