@@ -5,3 +5,4 @@ pub use crate::certificates::{
     file_of_given, is_expiring, is_record, name_in, secure_hosts,
 };
 pub use crate::rules::{Placeholder, fill};
+pub use crate::size::parse_size;

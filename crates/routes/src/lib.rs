@@ -15,6 +15,7 @@ mod condition;
 mod route;
 mod table;
 mod written;
+mod size;
 mod values;
 mod parse;
 mod open_guards;

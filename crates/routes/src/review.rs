@@ -71,13 +71,16 @@ impl Table {
             })
             .flatten()
             .collect();
-        let needs_new_proxies = table.routes().iter().any(Route::has_placeholders)
-            || text.parse::<toml::Table>().is_ok_and(|file| file.len() > 1 || has_new_key(&file));
-        let too_new_for =
-            match table.routes().iter().any(|it| it.max_body.is_some() || !it.condition.is_empty()) {
-                true => Some("0.1.1"),
-                false => needs_new_proxies.then_some("0.1.0"),
-            };
+        let file = text.parse::<toml::Table>().unwrap_or_default();
+        let needs_new_proxies =
+            table.routes().iter().any(Route::has_placeholders) || file.len() > 1 || has_new_key(&file);
+        let too_new_for = if has_fraction_in_size(&file) {
+            Some("0.1.2")
+        } else if table.routes().iter().any(|it| it.max_body.is_some() || !it.condition.is_empty()) {
+            Some("0.1.1")
+        } else {
+            needs_new_proxies.then_some("0.1.0")
+        };
         Ok(Review { table, warnings, needs_new_proxies, too_new_for })
     }
 }
@@ -89,6 +92,11 @@ impl Route {
             self.request_headers.iter().chain(&self.response_headers).map(|(_, value)| value.as_bytes());
         values.any(|value| fill(value, |_, _| ()).len() != value.len())
     }
+}
+
+fn has_fraction_in_size(file: &toml::Table) -> bool {
+    let routes = file.get("route").and_then(toml::Value::as_array).into_iter().flatten();
+    routes.filter_map(|route| route.get("max_body")?.as_str()).any(|size| size.contains('.'))
 }
 
 fn has_new_key(table: &toml::Table) -> bool {

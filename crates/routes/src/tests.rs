@@ -331,3 +331,14 @@ fn another_spelling_evades_only_a_lower_limit_of_the_body() {
         assert_eq!(Table::parse(&routes).unwrap().find("h", "/Feeds").is_err(), evades, "{general} {feeds}");
     }
 }
+
+#[test]
+fn a_size_may_have_a_fraction_which_needs_new_proxies() {
+    for (size, bytes, too_new_for) in
+        [("1.5GiB", 3 << 29, "0.1.2"), ("1.1 MB", 1_100_000, "0.1.2"), ("1536MiB", 3 << 29, "0.1.1")]
+    {
+        let review = Table::review(&route(&format!("max_body = '{size}'"))).unwrap();
+        assert_eq!((review.table.routes()[0].max_body, review.too_new_for), (Some(bytes), Some(too_new_for)));
+    }
+    assert!(Table::parse(&route("max_body = '1.5'")).is_err());
+}

@@ -11,6 +11,7 @@ use rustls_pki_types::{CertificateDer, ServerName};
 use crate::path::{is_dots, readings};
 use crate::route::{Backend, ForwardAuth, Target, host_and_port};
 use crate::rules::{Page, TargetTls};
+use crate::size::parse_size;
 use crate::written::{WrittenAuth, WrittenResponse, WrittenTarget};
 
 /// The names of the load balancing policies. Those from `maglev` on hash a key.
@@ -192,27 +193,13 @@ pub(crate) fn header_pattern(name: &str, value: &str) -> Result<(HeaderName, Str
     }
 }
 
-/// As with `--max-body`, 0 is no limit, and `10M` is refused because programs disagree on it.
+/// As with `--max-body`, 0 is no limit.
 pub(crate) fn body_limit(value: &toml::Value) -> Result<u64, String> {
-    let with_unit = |text: &str| {
-        let number = text.trim_end_matches(char::is_alphabetic);
-        let factor: u64 = match &*text[number.len()..].to_ascii_lowercase() {
-            "" | "b" => 1,
-            "kb" => 1_000,
-            "mb" => 1_000_000,
-            "gb" => 1_000_000_000,
-            "kib" | "ki" => 1 << 10,
-            "mib" | "mi" => 1 << 20,
-            "gib" | "gi" => 1 << 30,
-            _ => return None,
-        };
-        factor.checked_mul(number.trim().parse().ok()?)
-    };
     let bytes = match value {
         toml::Value::Integer(bytes) => u64::try_from(*bytes).ok(),
-        other => other.as_str().map(str::trim).and_then(with_unit),
+        other => other.as_str().and_then(parse_size),
     };
-    let wrong = "`max_body` is a whole number with a unit, such as \"10MiB\" or \"500kB\", or 0 for no limit";
+    let wrong = "`max_body` is a number with a unit, such as \"10MiB\" or \"500kB\", or 0 for no limit";
     bytes.map(|bytes| if bytes == 0 { u64::MAX } else { bytes }).ok_or_else(|| wrong.into())
 }
 

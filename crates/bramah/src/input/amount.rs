@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use bramah_proxy::routes::internal::parse_size;
+
 use super::bare;
 
 /// A whole number from 1.
@@ -73,24 +75,8 @@ pub fn seconds(text: &str) -> Result<f64, String> {
 
 /// A number of bytes: `65536`, `64KiB`, `1.5GiB`, `10MB`.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    let wrong = || format!("{text:?} is not a number of bytes; write 65536, 64KiB or 64MiB");
-    let (number, unit, after) = split_unit(bare(text)).ok_or_else(wrong)?;
-    let factor: u64 = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "kb" => 1_000,
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
-        "kib" | "ki" => 1 << 10,
-        "mib" | "mi" => 1 << 20,
-        "gib" | "gi" => 1 << 30,
-        // Some programs mean 64,000,000 bytes by 64M, and others 64MiB.
-        _ => return Err(wrong()),
-    };
-    let product = number * factor as f64;
-    if !after.is_empty() || product.fract() != 0.0 || product >= u64::MAX as f64 {
-        return Err(wrong());
-    }
-    Ok(product as u64)
+    parse_size(bare(text))
+        .ok_or_else(|| format!("{text:?} is not a number of bytes; write 65536, 64KiB or 64MiB"))
 }
 
 /// Splits off a number and its unit.
