@@ -55,13 +55,15 @@ pub(crate) fn problems(root: &Path) -> Result<Option<Vec<String>>> {
 
 /// Copies the chapters and all that they link to. Returns the links that cannot work in a book.
 fn gather(root: &Path, source: &Path) -> Result<Vec<String>> {
-    let (summary, pages) = (fs::read_to_string(root.join(SUMMARY))?, source.join("src"));
+    let summary = fs::read_to_string(root.join(SUMMARY))?;
+    let pages = source.join("src");
     let copy = |file: &str| {
         fs::create_dir_all(pages.join(file).parent().unwrap_or(&pages))?;
         fs::copy(root.join(file), pages.join(file)).with_context(|| format!("cannot copy {file}"))
     };
     new_folder(source)?;
-    let (chapters, mut found) = (markdown::links(SUMMARY, &summary), Vec::new());
+    let chapters = markdown::links(SUMMARY, &summary);
+    let mut found = Vec::new();
     for chapter in &chapters {
         copy(&chapter.file)?;
         for link in markdown::links(&chapter.file, &fs::read_to_string(root.join(&chapter.file))?) {

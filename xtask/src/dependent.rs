@@ -37,7 +37,8 @@ pub(crate) fn run(arguments: lexopt::Parser) -> Result<ExitCode> {
 
 pub(crate) fn check(root: &Path) -> Result<()> {
     let folder = workspace::target(root)?.join("dependent");
-    let (clone, application) = (folder.join("bramah"), folder.join("application"));
+    let clone = folder.join("bramah");
+    let application = folder.join("application");
     new_folder(&clone)?;
     let mut git = Command::new("git");
     git.args(["clone", "--quiet"]).arg(root).arg(&clone);

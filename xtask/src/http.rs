@@ -38,7 +38,8 @@ pub(crate) fn call_as(
         .with_timeout(ANSWER_WITHIN_SECONDS)
         .send()
         .with_context(|| format!("no answer from {address} to {method} {path}"))?;
-    let (status, body) = (response.status_code, String::from_utf8_lossy(response.as_bytes()));
+    let status = response.status_code;
+    let body = String::from_utf8_lossy(response.as_bytes());
     ensure!((200..300).contains(&status), "{method} {path}: status {status}: {:.300}", body.trim());
     Ok(body.into_owned())
 }

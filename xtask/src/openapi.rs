@@ -21,7 +21,8 @@ pub(crate) fn tally(root: &Path, program: &Path) -> Tally {
 }
 
 fn check(setting: &Setting, tally: &mut Tally) -> Result<()> {
-    let (sources, folder) = (setting.root.join("tests/openapi"), &setting.folder);
+    let sources = setting.root.join("tests/openapi");
+    let folder = &setting.folder;
     let python = setting.python_with("openapi", &sources.join("requirements.txt"))?;
     setting.bramah("token key token.key")?;
     // No generated ACL can keep a superuser out.

@@ -38,7 +38,8 @@ impl Relay {
     pub fn forward_to(&mut self, replica: &str) -> Result<String> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let address = listener.local_addr()?.to_string();
-        let (state, replica) = (Arc::clone(&self.state), replica.to_owned());
+        let state = Arc::clone(&self.state);
+        let replica = replica.to_owned();
         thread::spawn(move || {
             for client in listener.incoming().take_while(|_| !lock(&state).is_closed) {
                 // If the replica is down, the client sees its connection close.
@@ -74,11 +75,13 @@ impl Drop for Relay {
 }
 
 fn connect(client: TcpStream, replica: &str, state: &Arc<Mutex<State>>) -> io::Result<()> {
-    let (client, replica) = (Arc::new(client), Arc::new(TcpStream::connect(replica)?));
+    let client = Arc::new(client);
+    let replica = Arc::new(TcpStream::connect(replica)?);
     client.set_nodelay(true)?;
     replica.set_nodelay(true)?;
     lock(state).clients.push(Arc::downgrade(&client));
-    let (delay, state) = (lock(state).delay, Arc::clone(state));
+    let delay = lock(state).delay;
+    let state = Arc::clone(state);
     copy(Arc::clone(&client), Arc::clone(&replica), delay, || false);
     copy(replica, client, delay, move || lock(&state).loses_replies);
     Ok(())

@@ -129,7 +129,8 @@ pub(crate) fn packages(tree: &str) -> BTreeSet<&str> {
 }
 
 fn missing_in(own_tree: &str, whole_tree: &str) -> Vec<String> {
-    let (own, all) = (packages(own_tree), packages(whole_tree));
+    let own = packages(own_tree);
+    let all = packages(whole_tree);
     // A crate of the workspace has its path in parentheses. Without features, it is always the same.
     let missing = all.difference(&own).filter(|line| !line.is_empty() && !line.ends_with(") []"));
     missing

@@ -30,7 +30,8 @@ pub(crate) fn replace_this(arguments: impl IntoIterator<Item = OsString>) -> Res
 
 /// Runs the short form of a conformance suite with this `bramah`.
 pub(crate) fn conformance(root: &Path, suite: &str, bramah: &Path) -> Result<Tally> {
-    let (mut command, log) = (command(root)?, workspace::target(root)?.join(format!("{suite}.log")));
+    let mut command = command(root)?;
+    let log = workspace::target(root)?.join(format!("{suite}.log"));
     command.args(["conformance", "--quick", "--only", suite, "--program"]).arg(bramah);
     let ended = programs::run(command, &log, LIMIT)?;
     ensure!(ended.succeeded, "{}", ended.text);

@@ -21,7 +21,8 @@ pub(crate) const RELEASED: &str = "68e6f148";
 const LIMIT: Duration = Duration::from_secs(60 * 60);
 
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
-    let (mut commit, mut program) = (RELEASED.to_owned(), None);
+    let mut commit = RELEASED.to_owned();
+    let mut program = None;
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("from") => commit = arguments.value()?.string()?,

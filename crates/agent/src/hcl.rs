@@ -82,7 +82,8 @@ impl<'a> Parser<'a> {
     fn fields(&mut self, end: &str, depth: usize) -> Parsed<Value> {
         let mut fields = Map::new();
         while !self.eat(end) {
-            let (name, value) = (self.name()?, self.assigned(depth + 1)?);
+            let name = self.name()?;
+            let value = self.assigned(depth + 1)?;
             let items = |value| if let Value::Array(items) = value { items } else { vec![value] };
             let value = match fields.remove(&name) {
                 Some(earlier @ (Value::Object(_) | Value::Array(_))) => {
@@ -130,7 +131,9 @@ impl<'a> Parser<'a> {
     }
 
     fn here_document(&mut self) -> Parsed<Value> {
-        let (is_indented, marker, mut lines) = (self.eat("-"), self.word(), Vec::<&str>::new());
+        let is_indented = self.eat("-");
+        let marker = self.word();
+        let mut lines = Vec::<&str>::new();
         loop {
             self.rest =
                 self.rest.split_once('\n').ok_or_else(|| format!("the line `{marker}` is missing"))?.1;

@@ -74,7 +74,9 @@ impl Upstream {
     }
 
     pub(crate) async fn send(&self, request: Request<Bytes>, repeat: Repeat) -> Result<Response<Bytes>> {
-        let (began, mut failing_since, mut was_uncertain) = (Instant::now(), None, false);
+        let began = Instant::now();
+        let mut failing_since = None;
+        let mut was_uncertain = false;
         loop {
             let wait = if let Repeat::Waiting(wait) = repeat {
                 Some(wait.saturating_sub(began.elapsed()))
@@ -112,7 +114,8 @@ impl Upstream {
         let connection = timeout(CONNECT_LIMIT, self.connection())
             .await
             .map_err(|_| unavailable("no replica answers"))??;
-        let (mut copy, uri) = (request.clone().map(Full::new), request.uri());
+        let mut copy = request.clone().map(Full::new);
+        let uri = request.uri();
         // The first `wait` counts.
         let rest = wait.map(|wait| format!("wait={}ms&", wait.as_millis() + 1)).unwrap_or_default();
         let uri = format!("http://cell{}?{rest}{}", uri.path(), uri.query().unwrap_or_default());
@@ -183,8 +186,8 @@ impl Upstream {
     }
 
     async fn connect(&self, address: &str) -> std::io::Result<Connection> {
-        let (stream, mut settings) =
-            (self.transport.connect(address).await?, Builder::new(TokioExecutor::new()));
+        let stream = self.transport.connect(address).await?;
+        let mut settings = Builder::new(TokioExecutor::new());
         settings
             .timer(TokioTimer::new())
             .keep_alive_interval(PING.0)

@@ -121,8 +121,8 @@ fn bucket(nanos: u64) -> usize {
 
 /// The upper bound of the latencies in a bucket.
 fn upper_end(bucket: usize) -> u64 {
-    let (doubling, step) =
-        (bucket as u32 / BUCKETS_PER_DOUBLING, bucket as u128 % u128::from(BUCKETS_PER_DOUBLING));
+    let doubling = bucket as u32 / BUCKETS_PER_DOUBLING;
+    let step = bucket as u128 % u128::from(BUCKETS_PER_DOUBLING);
     let end = ((u128::from(BUCKETS_PER_DOUBLING) + step + 1) << doubling) / u128::from(BUCKETS_PER_DOUBLING);
     u64::try_from(end).unwrap_or(u64::MAX)
 }

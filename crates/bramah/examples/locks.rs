@@ -105,7 +105,8 @@ async fn sessions(client: &Client) -> Result<(), Error> {
 
 /// A killed process cannot close its session, and its successor runs on another machine.
 async fn restarted(addresses: Vec<String>) -> Result<(), Error> {
-    let (killed, next) = (Client::connect(addresses.clone()).await?, Client::connect(addresses).await?);
+    let killed = Client::connect(addresses.clone()).await?;
+    let next = Client::connect(addresses).await?;
     let _before = killed.ephemeral_node("/members/node-1", "10.0.0.1:80").await?;
     let here = next.ephemeral_node("/members/node-1", "10.0.0.2:80").await?;
     let told = next.get(here.path()).await?;

@@ -57,7 +57,8 @@ async fn show(client: &Client) -> Result<(), Box<dyn std::error::Error>> {
 async fn measure(client: &Client, addresses: Vec<String>) -> Result<(), Box<dyn std::error::Error>> {
     let elsewhere = Client::builder().addresses(addresses).route(Route::Fixed(1)).connect().await?;
     let mut follower = elsewhere.registry().follow("web").await?;
-    let (mut came, mut went) = (Vec::new(), Vec::new());
+    let mut came = Vec::new();
+    let mut went = Vec::new();
     for number in 0..TIMES {
         let id = format!("i-{number}");
         let begun = Instant::now();

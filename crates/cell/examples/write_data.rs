@@ -33,7 +33,8 @@ const CONSUL_SESSIONS: [consul::Uuid; 2] = [consul::Uuid([1; 16]), consul::Uuid(
 #[tokio::main]
 async fn main() {
     let folder = PathBuf::from(std::env::args_os().nth(1).expect("name a folder that is not there yet"));
-    let (data, backups) = (folder.join("data"), folder.join("backups"));
+    let data = folder.join("data");
+    let backups = folder.join("backups");
     fs::create_dir_all(&backups).expect("the folder is writable");
     let ports = ReservedPorts::new(2).expect("two ports are free");
     let cell = start(1, data.clone(), &ports).await;
@@ -41,7 +42,8 @@ async fn main() {
     let mut waiter = Session::open(&cell, "waiter").await;
     holder.call(&cell, write("/app/config", b"first")).await;
     holder.call(&cell, add("/app/hits", 40)).await;
-    let (held, waiting) = (holder.open_node(&cell).await, waiter.open_node(&cell).await);
+    let held = holder.open_node(&cell).await;
+    let waiting = waiter.open_node(&cell).await;
     holder.call(&cell, Command::Acquire(Acquire { handle: held, shared: false, wait: true })).await;
     waiter.call(&cell, Command::Acquire(Acquire { handle: waiting, shared: false, wait: true })).await;
     propose(&cell, Identity::Anonymous, put(1, "first")).await;
@@ -171,7 +173,8 @@ async fn archive(cell: &Cell, index: u64, file: PathBuf) -> u64 {
 }
 
 fn source_of_mirror() -> State {
-    let (mut west, moment) = (State::new(), Moment { time_ms: 1, term: 1 });
+    let mut west = State::new();
+    let moment = Moment { time_ms: 1, term: 1 };
     let request = Request { identity: Identity::Anonymous, command: write("/colour", b"green") };
     west.apply(request, moment, &mut Vec::new()).expect("nothing is in the way");
     west

@@ -72,7 +72,8 @@ impl ConsulFeed {
 
     /// Adds the news that led to this state. A snapshot has none.
     pub(crate) fn post(&self, news: Option<News>, state: &State) {
-        let (marks, mut waiting) = (ConsulMarks::of(state), self.waiting.lock());
+        let marks = ConsulMarks::of(state);
+        let mut waiting = self.waiting.lock();
         let has_changed = std::mem::replace(&mut waiting.marks, marks) != marks;
         waiting.has_gap |=
             news.as_ref().is_none_or(|news| waiting.news.keys.len() + news.keys.len() > MAX_KEYS);

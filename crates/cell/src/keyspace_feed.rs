@@ -80,7 +80,8 @@ impl Mailbox {
 
     /// Adds the effects that led to this state.
     pub(crate) fn post(&self, mut effects: Effects, state: &State) {
-        let (keyspace, mut news) = (state.keyspace(), self.news.lock());
+        let keyspace = state.keyspace();
+        let mut news = self.news.lock();
         // An import may still be abandoned, and the revision of the news never falls.
         let revision = if keyspace.is_importing() { 1 } else { keyspace.store().revision() };
         if effects.replies.is_empty() && revision == news.revision {

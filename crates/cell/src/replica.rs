@@ -168,7 +168,8 @@ impl Replica {
     /// Passes a barrier with each new leader, even if no client asks for one. It carries the handover of leases, if
     /// this replica led before.
     pub(crate) async fn meet_leaders(self: Arc<Self>) {
-        let (mut leadership, mut met) = (self.leadership.clone(), 0);
+        let mut leadership = self.leadership.clone();
+        let mut met = 0;
         while let Ok(term) =
             leadership.wait_for(|now| now.leader.is_some() && now.term > met).await.map(|now| now.term)
         {

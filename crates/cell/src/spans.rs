@@ -135,7 +135,9 @@ impl Recorder {
             Some(parent) => parent.at_span(self.span_number()),
             None => TraceContext::new(self.trace_number(), self.span_number(), true).expect("neither is 0"),
         };
-        let (parent, began, attributes) = (parent.map(TraceContext::span), Instant::now(), Vec::new());
+        let parent = parent.map(TraceContext::span);
+        let began = Instant::now();
+        let attributes = Vec::new();
         let span = Span { context, parent, name, kind, began, ended: began, attributes, error: None };
         OpenSpan { recorder: Arc::clone(self), span }
     }

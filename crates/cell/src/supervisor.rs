@@ -179,7 +179,8 @@ impl Supervisor<'_> {
                     self.hand_over = async move { elections.hand_over_to(successor).await }.boxed().fuse();
                 }
                 Action::Snapshot => {
-                    let (applied, log_bytes) = (view.log.applied, log.bytes_on_disk());
+                    let applied = view.log.applied;
+                    let log_bytes = log.bytes_on_disk();
                     tracing::info!(applied, log_bytes, "writing a snapshot");
                     raft.trigger().snapshot().await?;
                 }
@@ -201,7 +202,8 @@ impl Supervisor<'_> {
 async fn measure_free_space(replica: &Replica) {
     let mut warned_at: Option<Instant> = None;
     loop {
-        let (shared, folder) = (Arc::clone(&replica.world.disk), replica.config.data.clone());
+        let shared = Arc::clone(&replica.world.disk);
+        let folder = replica.config.data.clone();
         let measure = move || Ok((shared.free_bytes(&folder)?, shared.size_bytes(&folder)));
         let (free_bytes, size_bytes) = disk::run(&replica.world.disk, measure).await.unwrap_or_default();
         *replica.elections.vitals.free_bytes.lock() = Some(free_bytes);

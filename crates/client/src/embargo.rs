@@ -22,7 +22,8 @@ pub struct WithheldLocks {
 
 impl From<v1::WithheldLocks> for WithheldLocks {
     fn from(v1::WithheldLocks { scope, keys, embargo, message }: v1::WithheldLocks) -> Self {
-        let (scope, embargo) = (String::from_utf8_lossy(&scope).into_owned(), embargo.unwrap_or_default());
+        let scope = String::from_utf8_lossy(&scope).into_owned();
+        let embargo = embargo.unwrap_or_default();
         Self {
             scope,
             keys,

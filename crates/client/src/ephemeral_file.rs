@@ -113,7 +113,8 @@ impl<T: Clone, S: From<FileStatus> + PartialEq> Reconciler<T, S> {
     }
 
     async fn run(mut self, first: OpenFile) {
-        let (mut file, mut pause) = (Some(first), PAUSE.0);
+        let mut file = Some(first);
+        let mut pause = PAUSE.0;
         loop {
             let desired = self.desired.borrow_and_update().clone();
             if desired.ended {
@@ -258,7 +259,8 @@ impl<T: Clone, S: From<FileStatus> + PartialEq> Reconciler<T, S> {
     /// Dropping the handle closes it.
     fn close(&mut self, file: &mut Option<OpenFile>) -> Option<Handle> {
         let lost = file.take()?;
-        let (instance, generation) = (lost.handle.instance(), lost.generation);
+        let instance = lost.handle.instance();
+        let generation = lost.generation;
         let is_unconfirmed = !lost.unconfirmed.is_empty();
         self.last_known = Some(LastKnown { instance, generation, is_unconfirmed });
         self.possible_contents = lost.unconfirmed;

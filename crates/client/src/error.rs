@@ -368,7 +368,8 @@ impl Error {
             let error = Box::new(Self::from_failure(failure, uncertain));
             return Self::InTransaction { part, error };
         }
-        let (code, reason) = (failure.code(), reason_of(&failure));
+        let code = failure.code();
+        let reason = reason_of(&failure);
         let may_have_been_done = failure.may_have_been_done || uncertain;
         let retry_after = Duration::from_millis(failure.retry_after_ms.into());
         let message = failure.message;

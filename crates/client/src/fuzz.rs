@@ -76,7 +76,8 @@ fn handles(states: Vec<v1::HandleState>) {
 
 /// Whatever the cell sends, the number of waiting events is limited.
 fn watches(events: Vec<v1::Event>, states: Vec<v1::WatchState>, revision: u64) {
-    let (mut watches, now) = (Watches::default(), Instant::now());
+    let mut watches = Watches::default();
+    let now = Instant::now();
     let inboxes: Vec<_> = (1..=3)
         .map(|number| {
             let inbox = Arc::new(Inbox::new(2));
@@ -95,7 +96,8 @@ fn watches(events: Vec<v1::Event>, states: Vec<v1::WatchState>, revision: u64) {
 /// Whatever the cell answers, and however often, each call ends once.
 fn answers(answers: Vec<v1::Answer>) {
     let now = Instant::now();
-    let (mut budget, mut random) = (RetryBudget::new(now), StdRng::seed_from_u64(1));
+    let mut budget = RetryBudget::new(now);
+    let mut random = StdRng::seed_from_u64(1);
     let mut calls = Calls::default();
     let mut waiting: Vec<_> = (0..CALLS).map(|_| submit(&mut calls, now)).collect();
     assert_eq!(calls.next_batch(now, 4096, 1 << 20).len(), CALLS);
@@ -111,8 +113,12 @@ fn submit(calls: &mut Calls, now: Instant) -> oneshot::Receiver<crate::session::
     let (reply, answer) = oneshot::channel();
     let increment = v1::Increment { path: "/c".into(), delta: 1, ..Default::default() };
     let operation = v1::Operation { operation: Some(v1::operation::Operation::Increment(increment)) };
-    let (deadline, allowed) = (now + ALLOWED, ALLOWED);
-    let (lock_state, session, keep_trying, reply) = (None, None, KeepTrying::No, Reply::Caller(reply));
+    let deadline = now + ALLOWED;
+    let allowed = ALLOWED;
+    let lock_state = None;
+    let session = None;
+    let keep_trying = KeepTrying::No;
+    let reply = Reply::Caller(reply);
     calls.submit(Call {
         operation,
         size: 20,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 pub fn parse(text: &str) -> Option<Duration> {
     let is_numeric = |letter: char| letter.is_ascii_digit() || letter == '.';
-    let (mut rest, mut nanos) =
-        (if text == "0" { "0s" } else { text.strip_prefix('+').unwrap_or(text) }, 0.0);
+    let mut rest = if text == "0" { "0s" } else { text.strip_prefix('+').unwrap_or(text) };
+    let mut nanos = 0.0;
     loop {
         let (number, after) = rest.split_at(rest.find(|letter| !is_numeric(letter))?);
         let (unit, after) = after.split_at(after.find(is_numeric).unwrap_or(after.len()));

@@ -148,7 +148,8 @@ impl Keeper {
         &self,
         store: impl FnOnce(Findings) -> F,
     ) -> Result<(), E> {
-        let (_turn, now) = (self.reporting.lock().await, Instant::now());
+        let _turn = self.reporting.lock().await;
+        let now = Instant::now();
         let find = |(id, kept): (&String, &mut Kept)| {
             let finding = kept.finding(now)?;
             kept.is_reported = true;
@@ -185,7 +186,8 @@ impl Keeper {
 
 impl Kept {
     fn new(check: &Check, definition: &Definition, keeper: &Keeper) -> Kept {
-        let (now, probed) = (Instant::now(), Arc::default());
+        let now = Instant::now();
+        let probed = Arc::default();
         let _probing = (definition.probe != Probe::Ttl).then(|| {
             // A new service should get traffic soon. The checks that a new keeper inherits are spread over their interval.
             let spread = if check.output.is_empty() { MIN_INTERVAL / 4 } else { definition.interval };

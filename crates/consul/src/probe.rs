@@ -163,14 +163,15 @@ impl Prober {
     async fn http(&self, mut probe: HttpProbe) -> Result<Observed, ProbeError> {
         for _ in 0..=MAX_REDIRECTS {
             let (uri, address) = locate(&probe.url)?;
-            let (scheme, authority) =
-                (uri.scheme_str().unwrap_or_default(), uri.authority().map_or("", |it| it.as_str()));
+            let scheme = uri.scheme_str().unwrap_or_default();
+            let authority = uri.authority().map_or("", |it| it.as_str());
             let stream = self.connect(&address, scheme == "https", b"http/1.1").await?;
             let (health, response) = probe_http(stream, request(&probe, &uri)?, MAX_OUTPUT_BYTES).await?;
             let follows = probe.follows_redirects && response.status().is_redirection();
             let Some(location) = response.headers().get(LOCATION).filter(|_| follows) else {
                 // Everybody may read the output, so it has neither a password nor the query.
-                let (status, body) = (response.status(), String::from_utf8_lossy(response.body()));
+                let status = response.status();
+                let body = String::from_utf8_lossy(response.body());
                 return Ok((
                     health,
                     format!(
@@ -207,7 +208,8 @@ fn request(probe: &HttpProbe, uri: &Uri) -> Result<Request<Bytes>, ProbeError> {
         request = values.iter().fold(request, |request, value| request.header(name, value));
     }
     let mut request = request.body(Bytes::from(probe.body.clone()))?;
-    let (headers, authority) = (request.headers_mut(), uri.authority().map_or("", |it| it.as_str()));
+    let headers = request.headers_mut();
+    let authority = uri.authority().map_or("", |it| it.as_str());
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
     if !user.is_empty() {
         let encoded = BASE64_STANDARD.encode(Vec::from_iter(percent_encoding::percent_decode_str(user)));

@@ -178,7 +178,8 @@ fn external_definition(fields: Fields<'_>) -> Result<Option<Box<Value>>> {
 
 fn lone(fields: Fields<'_>, check: Check) -> Result<LoneCheck> {
     refuse_tenants(fields)?;
-    let (id, service) = (fields.first(&["ID", "CheckID", "Name"])?, fields.get::<String>("ServiceID")?);
+    let id = fields.first(&["ID", "CheckID", "Name"])?;
+    let service = fields.get::<String>("ServiceID")?;
     if id.is_empty() {
         return Err(invalid("Missing check name"));
     }

@@ -30,7 +30,8 @@ pub async fn read_body(
     limit: usize,
     mut charge: impl FnMut(usize) -> Result<()>,
 ) -> Result<Bytes> {
-    let (mut whole, mut bytes) = (Vec::new(), 0);
+    let mut whole = Vec::new();
+    let mut bytes = 0;
     let reading = async {
         while let Some(frame) = body.frame().await {
             let data = frame.map_err(invalid)?.into_data().unwrap_or_default();

@@ -92,7 +92,8 @@ pub(crate) struct QueryName {
 pub(crate) fn parse(packet: &[u8]) -> Result<Query<'_>, QueryError> {
     let header = packet.first_chunk::<HEADER>().ok_or(QueryError::NoQuery)?;
     let word = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
-    let (id, flags) = (word(0), word(2));
+    let id = word(0);
+    let flags = word(2);
     if flags & flag::RESPONSE != 0 {
         return Err(QueryError::NoQuery);
     }

@@ -109,8 +109,10 @@ impl Listener {
             forwarder.fail(refusal);
             return false;
         };
-        let (forwarder, socket) = (forwarder.clone(), self.socket.clone());
-        let (packet, refusal) = (packet.to_vec(), refusal.to_vec());
+        let forwarder = forwarder.clone();
+        let socket = self.socket.clone();
+        let packet = packet.to_vec();
+        let refusal = refusal.to_vec();
         self.runtime.spawn(async move {
             let answer = forwarder.answer(permit, &packet, Transport::Udp, &refusal).await;
             // This blocks only while the kernel has no space for the datagram. If the client is gone, nothing

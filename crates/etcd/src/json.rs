@@ -45,7 +45,8 @@ pub fn first_request(method: Method, beginning: &[u8]) -> Result<Option<(Bytes, 
 
 fn request(method: Method, object: serde_json::Result<Value>) -> Result<Bytes, Status> {
     let invalid = |error: serde_json::Error| Status::new(Code::InvalidArgument, error);
-    let (request, mut object) = (descriptor(method.messages()[0]), object.map_err(invalid)?);
+    let request = descriptor(method.messages()[0]);
+    let mut object = object.map_err(invalid)?;
     join_lines(&request, &mut object);
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     Ok(DynamicMessage::deserialize_with_options(request, object, &options)
@@ -91,7 +92,8 @@ pub fn put_response(method: Method, response: Bytes, output: &mut Vec<u8>) -> Re
 
 /// Formats an error. It has the fields of both etcd 3.5 and later versions, because clients read either set.
 pub fn error(method: Method, status: &Status) -> String {
-    let (code, message) = (status.code as i32, &status.message);
+    let code = status.code as i32;
+    let message = &status.message;
     if !method.streams() {
         return json!({ "error": message, "code": code, "message": message }).to_string();
     }

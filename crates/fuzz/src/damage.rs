@@ -51,7 +51,9 @@ impl Damage {
     }
 
     fn change<D: Driver>(&self, bytes: &mut Vec<u8>, driver: &mut D) -> Option<()> {
-        let (how, place, value): (u8, u32, u8) = (driver.produce()?, driver.produce()?, driver.produce()?);
+        let how: u8 = driver.produce()?;
+        let place: u32 = driver.produce()?;
+        let value: u8 = driver.produce()?;
         let at = place as usize % (bytes.len() + 1);
         match how % 8 {
             0 => change_byte(bytes, at, |byte| byte ^ (1 << (value % 8))),

@@ -177,7 +177,8 @@ impl State {
         ensure(self.rules.limits_answers_by_bytes() || parts < MAX_KEPT_ANSWERS + MAX_TXN_PARTS, || {
             "there are too many kept answers".to_owned()
         })?;
-        let (mut kept, mut bytes) = (0, 0);
+        let mut kept = 0;
+        let mut bytes = 0;
         for (&id, session) in &sessions.sessions {
             self.session_is_sane(id, session)?;
             kept += session.kept as usize;
@@ -195,7 +196,8 @@ impl State {
         let broken = |what: &str| format!("session {id}: {what}");
         ensure((1..=self.sessions.opened).contains(&id.0), || broken("it was never opened"))?;
         ensure(session.kept <= MAX_KEPT_PER_SESSION, || broken("it keeps too many answers"))?;
-        let (mut found, mut bytes) = (0, 0);
+        let mut found = 0;
+        let mut bytes = 0;
         for (number, outcome) in self.sessions.answers.of(id) {
             found += 1;
             bytes += bytes_of(outcome);

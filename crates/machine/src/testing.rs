@@ -66,7 +66,8 @@ impl Cell {
         // Time passes even if a command is refused.
         self.state.time_ms = self.state.time_ms.max(self.moment.time_ms);
         self.state.highest_term = self.state.highest_term.max(self.moment.term);
-        let (before, told) = (self.state.digest(), self.events.len());
+        let before = self.state.digest();
+        let told = self.events.len();
         let refusal = self.run(command).expect_err("the command should have been refused");
         assert_eq!(self.state.digest(), before, "a refused command changed the state");
         assert_eq!(self.events.len(), told, "a refused command caused an event");

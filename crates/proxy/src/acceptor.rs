@@ -166,7 +166,8 @@ impl Acceptor {
             return;
         };
         self.worker.counts().connections.fetch_add(1, Relaxed);
-        let (worker, router) = (Arc::clone(&self.worker), Arc::clone(&self.router));
+        let worker = Arc::clone(&self.worker);
+        let router = Arc::clone(&self.router);
         let slot = ConnectionSlot { _permit: permit, _alive: alive };
         tokio::spawn(async move {
             let listener = &worker.shared.options.listeners[index];

@@ -103,7 +103,8 @@ pub(crate) struct AccessLog {
 
 impl AccessLog {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
-        let ((messages, received), signals) = (sync_channel(QUEUE), Arc::<Signals>::default());
+        let (messages, received) = sync_channel(QUEUE);
+        let signals = Arc::<Signals>::default();
         let writer = Writer {
             file: open(path)?,
             path: path.to_owned(),
@@ -155,7 +156,8 @@ struct Writer {
 impl Writer {
     fn run(mut self, messages: &Receiver<Message>) {
         while let Ok(first) = messages.recv() {
-            let (mut lines, mut waiting) = (Vec::new(), Vec::new());
+            let mut lines = Vec::new();
+            let mut waiting = Vec::new();
             for message in [first].into_iter().chain(messages.try_iter()).take(QUEUE) {
                 match message {
                     Message::Line(entry) => lines.push(*entry),

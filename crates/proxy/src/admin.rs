@@ -100,7 +100,8 @@ async fn serve_until(observed: &Observed, listener: StdListener, end: Stage) {
             continue;
         };
         let Ok(permit) = Arc::clone(&room).try_acquire_owned() else { continue };
-        let (observed, mut stage) = (observed.clone(), observed.shared.stage.subscribe());
+        let observed = observed.clone();
+        let mut stage = observed.shared.stage.subscribe();
         tokio::spawn(async move {
             let service = service_fn(move |request| {
                 let response = answer(&observed, &request);

@@ -166,7 +166,8 @@ impl Certificates {
     /// Reads these files, and returns the errors. A file that cannot be used keeps the certificate that it had, so that it holds up
     /// the renewal of no other.
     pub(crate) fn read_files(&self, files: &[CertificateFiles]) -> Vec<TlsError> {
-        let (before, mut errors) = (self.files.load_full(), Vec::new());
+        let before = self.files.load_full();
+        let mut errors = Vec::new();
         let read = |files: &CertificateFiles| {
             let kept = || before.all.iter().find(|it| it.file.as_ref() == Some(&files.certificates)).cloned();
             Presented::read(files).map(Arc::new).map_err(|error| errors.push(error)).ok().or_else(kept)
@@ -183,7 +184,8 @@ impl Certificates {
     /// The certificate for a name: a valid one if possible, then by its issuer, then one with that very name, then
     /// the one that expires last.
     pub(crate) fn choose(&self, name: &str, now: u64) -> Option<Arc<Presented>> {
-        let (files, stored) = (self.files.load(), self.stored.load());
+        let files = self.files.load();
+        let stored = self.stored.load();
         let fitting = files.fitting(name).chain(stored.fitting(name));
         let best = fitting.max_by_key(|(it, is_exact)| {
             (it.facts.not_after > now, it.issuer, *is_exact, it.facts.not_after)
@@ -193,7 +195,8 @@ impl Certificates {
 
     /// Whether somebody has given the proxy a certificate for a name, which still has time.
     pub(crate) fn is_given(&self, name: &str, now: u64) -> bool {
-        let (files, stored) = (self.files.load(), self.stored.load());
+        let files = self.files.load();
+        let stored = self.stored.load();
         files
             .fitting(name)
             .chain(stored.fitting(name))
@@ -202,7 +205,9 @@ impl Certificates {
 
     /// When the certificate in use for each name expires. One without a name has that of its file.
     pub(crate) fn figures(&self) -> Vec<CertificateFigures> {
-        let (files, stored, now) = (self.files.load(), self.stored.load(), time_of_day());
+        let files = self.files.load();
+        let stored = self.stored.load();
+        let now = time_of_day();
         let names = files.all.iter().chain(&stored.all).flat_map(|it| &it.facts.names);
         let mut used: BTreeMap<_, _> =
             names.filter_map(|name| Some((name.clone(), self.choose(name, now)?))).collect();

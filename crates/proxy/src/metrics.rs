@@ -58,7 +58,8 @@ impl RouteCounts {
     pub(crate) fn figures(&self, name: &str) -> Option<RouteFigures> {
         let answers = self.answers.each_ref().map(|count| count.load(Relaxed));
         let latency = (answers != [0; 5]).then(|| self.latency.values())?;
-        let (latency_classes, latency_count) = (latency.buckets().collect(), latency.count());
+        let latency_classes = latency.buckets().collect();
+        let latency_count = latency.count();
         Some(RouteFigures {
             name: name.to_owned(),
             answers,

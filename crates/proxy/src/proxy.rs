@@ -169,7 +169,8 @@ impl Proxy {
         };
         let access_log = options.access_log.as_ref().map(open).transpose()?;
         let shared = Arc::new(Shared::new(settings, options, access_log, source.store())?);
-        let (router, mut catalogs) = (Arc::new(Router::new(Arc::clone(&shared))), source.catalogs());
+        let router = Arc::new(Router::new(Arc::clone(&shared)));
+        let mut catalogs = source.catalogs();
         // Before a client can connect, so that the first request finds an instance.
         router.update(&catalogs.borrow_and_update());
         for listener in &shared.options.listeners {
@@ -343,10 +344,12 @@ fn has_certificates(settings: &Settings, options: &Options, source: &Source) -> 
 }
 
 fn contradiction(settings: &Settings, options: &Options, source: &Source) -> Option<&'static str> {
-    let (has_certificate, listeners) = (has_certificates(settings, options, source), &options.listeners);
+    let has_certificate = has_certificates(settings, options, source);
+    let listeners = &options.listeners;
     let has_tcp_route = listeners.iter().any(|it| matches!(it, Listener::Tcp(..)));
     let addresses = || listeners.iter().map(Listener::address).filter(|it| it.port() != 0);
-    let (is_http, is_udp) = (settings.mode == Mode::Http, matches!(settings.mode, Mode::Udp { .. }));
+    let is_http = settings.mode == Mode::Http;
+    let is_udp = matches!(settings.mode, Mode::Udp { .. });
     let table = Arc::clone(&source.catalogs().borrow().table);
     let follows_leader = table.backends().any(|backend| matches!(backend, bramah_routes::Backend::Leader(_)));
     let needs_streams =
@@ -438,7 +441,8 @@ async fn follow(
         tokio::select! {
             changed = catalogs.changed(), if sender_exists => match changed {
                 Ok(()) => {
-                    let (router, now) = (Arc::clone(&router), catalogs.borrow_and_update().clone());
+                    let router = Arc::clone(&router);
+                    let now = catalogs.borrow_and_update().clone();
                     if let Err(error) = tokio::task::spawn_blocking(move || router.update(&now)).await {
                         tracing::error!(%error, "the proxy could not take over a change of its routes or instances");
                     }

@@ -161,8 +161,10 @@ pub(crate) async fn follow<L: Lister, F: Future<Output = LookUps>>(
     again.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut soon = interval(LOOK_UP_DOUBTED);
     soon.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut doubts, mut doubted) = (doubts::subscribe(), BTreeSet::new());
-    let (mut looking, mut due) = (None, BTreeSet::new());
+    let mut doubts = doubts::subscribe();
+    let mut doubted = BTreeSet::new();
+    let mut looking = None;
+    let mut due = BTreeSet::new();
     loop {
         tokio::select! {
             changed = snapshots.changed() => {

@@ -77,8 +77,8 @@ impl Tls {
         tls.read_for_instances()?;
         let unusable = tls.read_for_clients()?.into_iter().next();
         // One bad file in the folder must not stop the other sites. The next check reports it.
-        let (first, named) =
-            (tls.certificates.first_file(), settings.tls.as_ref().map(|it| it.certificates.clone()));
+        let first = tls.certificates.first_file();
+        let named = settings.tls.as_ref().map(|it| it.certificates.clone());
         if let Some(error) = unusable.filter(|_| first.is_none() || named.is_some() && first != named) {
             return Err(error);
         }
@@ -315,7 +315,8 @@ impl UpstreamTls {
         let name = name.map(|name| {
             ServerName::try_from(name.to_owned()).map_err(|_| TlsError::Name { name: name.into() })
         });
-        let (http1, http2) = (speaking(b"http/1.1"), speaking(b"h2"));
+        let http1 = speaking(b"http/1.1");
+        let http2 = speaking(b"h2");
         Ok(UpstreamTls { config: Arc::new(config), http1, http2, name: name.transpose()? })
     }
 

@@ -62,7 +62,8 @@ impl Table {
             return Err(TableError::of_all(problem));
         }
         let defaults = defaults(&file).map_err(located)?;
-        let (mut table, mut names) = (Table::default(), HashMap::new());
+        let mut table = Table::default();
+        let mut names = HashMap::new();
         table.error_pages = Arc::clone(&defaults.error_pages);
         let http = file
             .route
@@ -183,13 +184,13 @@ fn http_route(written: &WrittenRoute, at: usize, defaults: &Route) -> Result<Rou
         .ok_or((at, "`host` is an empty list; leave it out to match every host".to_owned()))?
         .clone();
     let exact = field(&written.exact_path, values::whole_path)?;
-    let (is_exact, path) =
-        (exact.is_some(), exact.or(field(&written.path, values::prefix)?).unwrap_or_default());
+    let is_exact = exact.is_some();
+    let path = exact.or(field(&written.path, values::prefix)?).unwrap_or_default();
     let status = written.redirect_status.unwrap_or(307);
     let status = StatusCode::from_u16(status).ok().filter(|_| matches!(status, 301..=303 | 307 | 308));
     let status = status.ok_or((at, "`redirect_status` must be 301, 302, 303, 307 or 308".to_owned()))?;
-    let (mut error_pages, own_pages): (_, Vec<_>) =
-        (Arc::clone(&defaults.error_pages), map(&written.error_pages, values::error_page)?);
+    let mut error_pages = Arc::clone(&defaults.error_pages);
+    let own_pages: Vec<_> = map(&written.error_pages, values::error_page)?;
     if !own_pages.is_empty() {
         Arc::make_mut(&mut error_pages).extend(own_pages);
     }
@@ -225,7 +226,8 @@ fn http_route(written: &WrittenRoute, at: usize, defaults: &Route) -> Result<Rou
         ..common(written)?
     };
     if route.name.is_empty() {
-        let (host, path) = (if route.host.is_empty() { "*" } else { &route.host }, &route.path);
+        let host = if route.host.is_empty() { "*" } else { &route.host };
+        let path = &route.path;
         route.name = if is_exact {
             format!("{host}=/{}", path.trim_start_matches('/'))
         } else {

@@ -134,7 +134,8 @@ fn mistake(table: &Table, route: &Route) -> Option<String> {
             "{variable} in the redirect would be sent literally; the proxy fills in only {{host}} and {{path}}"
         ));
     }
-    let (host, own) = (route.host.replace('*', "x"), if route.path.is_empty() { "/" } else { &route.path });
+    let host = route.host.replace('*', "x");
+    let own = if route.path.is_empty() { "/" } else { &route.path };
     let location = redirect.location(&host, &route.forwarded_path(own, "", None));
     let again = table.find(&host, location.split(['?', '#']).next()?).ok()?;
     (table.routes()[again.index].line == route.line)

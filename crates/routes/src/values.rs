@@ -252,7 +252,8 @@ pub(crate) fn new_prefix(text: &str) -> Result<String, String> {
 }
 
 pub(crate) fn response(WrittenResponse { status, body }: &WrittenResponse) -> Result<Page, String> {
-    let (status, body) = (status.unwrap_or(200), body.as_deref().unwrap_or_default());
+    let status = status.unwrap_or(200);
+    let body = body.as_deref().unwrap_or_default();
     match StatusCode::from_u16(status) {
         Ok(_) if matches!(status, 204 | 304) && !body.is_empty() => {
             Err(format!("a response with the status {status} has no body"))

@@ -93,7 +93,8 @@ async fn newest_segment(
 impl Archiver<'_> {
     /// Runs for as long as it is polled.
     pub(crate) async fn run(&self) -> Infallible {
-        let (mut archived, mut marked_at) = (None, Instant::now());
+        let mut archived = None;
+        let mut marked_at = Instant::now();
         let mut backoff = Backoff::up_to(INTERVAL);
         loop {
             let began = Instant::now();
@@ -129,8 +130,8 @@ impl Archiver<'_> {
 
     /// Lets a restore tell an idle cell from an archive that has stopped. Only the newest mark is needed.
     async fn mark_if_idle(&self, index: u64) -> io::Result<()> {
-        let (archive, mark) =
-            (self.start.archive(), IdleMark { index, time_ms: self.clock.now_ms() / 1_000 * 1_000 });
+        let archive = self.start.archive();
+        let mark = IdleMark { index, time_ms: self.clock.now_ms() / 1_000 * 1_000 };
         if self.cell.read_barrier(Instant::now() + INTERVAL).await.map_err(io::Error::other)? != index {
             return Ok(());
         }
@@ -144,7 +145,8 @@ impl Archiver<'_> {
 
     /// Writes all that this replica has applied.
     pub(crate) async fn flush(&self) -> io::Result<()> {
-        let (mut archived, last) = (None, self.start.index);
+        let mut archived = None;
+        let last = self.start.index;
         while !self.step(&mut archived).await? && archived.map(|position| position.index) < last {}
         Ok(())
     }

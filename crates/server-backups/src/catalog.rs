@@ -51,7 +51,8 @@ impl BackupTarget {
                 Some(_) => self.archived_names(&backups[0].archive(), 0).await?,
                 None => Vec::new(),
             };
-            let (segments, idle) = (StoredSegment::among(&names), IdleMark::among(&names).into_iter().max());
+            let segments = StoredSegment::among(&names);
+            let idle = IdleMark::among(&names).into_iter().max();
             histories.push(StoredHistory { target: self.clone(), backups: backups.to_vec(), segments, idle });
         }
         histories.sort_by_key(|history| (history.backups[0].time_ms, history.has_archive()));

@@ -129,13 +129,15 @@ impl Folder {
     }
 
     pub(crate) async fn put(&self, within: &str, name: &str, bytes: Bytes) -> io::Result<()> {
-        let (within, name) = (within.to_owned(), name.to_owned());
+        let within = within.to_owned();
+        let name = name.to_owned();
         self.aside(move |path| BackupFile::write_whole(&subfolder(path, &within)?.join(name), &bytes)).await
     }
 
     /// Creates an empty file. Unlike [`Folder::put`], this works on a nearly full disk.
     pub(crate) async fn mark(&self, within: &str, name: &str) -> io::Result<()> {
-        let (within, name) = (within.to_owned(), name.to_owned());
+        let within = within.to_owned();
+        let name = name.to_owned();
         self.aside(move |path| File::create(subfolder(path, &within)?.join(name)).map(drop)).await
     }
 

@@ -26,7 +26,8 @@ impl BackupTarget {
     async fn merge_run(&self, archive: &str, run: &[StoredSegment]) -> io::Result<()> {
         let mut chain = StoredSegment::chain(run, run[0].first - 1).into_iter().peekable();
         while let Some(first) = chain.next() {
-            let (mut merged, mut stored) = (self.segment(archive, first).await?, first);
+            let mut merged = self.segment(archive, first).await?;
+            let mut stored = first;
             // This hour was busy, or has been merged.
             if merged.is_large() {
                 return Ok(());

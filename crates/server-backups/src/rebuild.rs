@@ -116,7 +116,8 @@ impl StoredHistory {
         mut seen: impl FnMut(Changes),
     ) -> io::Result<()> {
         let archive = &self.backups[0].archive();
-        let (mut segments, mut failed) = (self.segments.clone(), Vec::new());
+        let mut segments = self.segments.clone();
+        let mut failed = Vec::new();
         let mut damaged: Option<(u64, io::Error)> = None;
         'chain: while !replay.has_stopped() {
             let fetch = |stored| async move { (stored, self.target.segment(archive, stored).await) };
@@ -183,7 +184,8 @@ impl StoredHistory {
 }
 
 fn stopped_short(why: &str, replay: &Replay) -> io::Error {
-    let (index, time) = (replay.index(), utc_text(replay.time_ms()));
+    let index = replay.index();
+    let time = utc_text(replay.time_ms());
     io::Error::other(format!("{why}. The last state before that is entry:{index}, from {time}"))
 }
 

@@ -66,7 +66,9 @@ pub fn follow(
     cell.report_backups(|_| {});
     reports.begin(schedule.every, schedule.window(), clock.clone());
     Box::pin(async move {
-        let (cell, schedule, reports) = (&cell, &schedule, &reports);
+        let cell = &cell;
+        let schedule = &schedule;
+        let reports = &reports;
         let room = &Room::new(cell, &schedule.target);
         // What this process has made stays known from one term to the next.
         let backups = Mutex::new(Backups {
@@ -95,7 +97,8 @@ pub fn flush(cell: Cell, schedule: BackupSchedule, clock: WallClock) -> BoxFutur
 
 async fn archive_rest(cell: Cell, schedule: BackupSchedule, clock: WallClock) {
     let start = StoredBackup::of(cell.backup().header());
-    let (reports, resumed) = (&BackupReports::default(), &Notify::new());
+    let reports = &BackupReports::default();
+    let resumed = &Notify::new();
     let progress = cell.backup_progress();
     if start.index.is_none_or(|index| index <= progress.archived_index) {
         return;

@@ -157,7 +157,8 @@ impl Call {
 
     pub(crate) async fn query(self: Arc<Self>, topic: Topic, render: Render) -> Result<Answer> {
         let index = if self.target.text("index").is_some() { self.target.number("index")? } else { None };
-        let (index, wait) = (index.filter(|index| *index > 0), self.target.wait()?);
+        let index = index.filter(|index| *index > 0);
+        let wait = self.target.wait()?;
         let is_stale = self.prepare_read().await?;
         let answer = if index.is_some() || self.target.text("hash").is_some() {
             Box::pin(self.block(&topic, render, index, wait, is_stale)).await?
@@ -188,7 +189,8 @@ impl Call {
         mut wait: Duration,
         is_stale: bool,
     ) -> Result<Answer> {
-        let (consul, front) = (&self.consul, &self.consul.front);
+        let consul = &self.consul;
+        let front = &self.consul.front;
         // It joins before it reads, so no change can fall in between.
         let mut waiter = consul.hub.join(topic.clone(), self.likeness().into());
         let mut needed = self.present(topic).await?;
@@ -274,7 +276,8 @@ impl Call {
     }
 
     async fn render(self: &Arc<Self>, topic: &Topic, render: Render) -> Result<(Freshness, Answer)> {
-        let (front, catalog) = (&self.consul.front, Arc::clone(&self.consul.catalogs.borrow()));
+        let front = &self.consul.front;
+        let catalog = Arc::clone(&self.consul.catalogs.borrow());
         let if_small = |state: &State| {
             let is_filtered = Cell::default();
             let scene = self.scene(state, &catalog, &is_filtered)?;
@@ -297,7 +300,8 @@ impl Call {
         self: &Arc<Self>,
         work: impl FnOnce(&Arc<Call>, &State) -> Result<R> + Send + 'static,
     ) -> Result<R> {
-        let (front, call) = (&self.consul.front, Arc::clone(self));
+        let front = &self.consul.front;
+        let call = Arc::clone(self);
         let working =
             front
                 .admission
@@ -321,10 +325,8 @@ impl Call {
         catalog: &'a Catalog,
         is_filtered: &'a Cell<bool>,
     ) -> Result<Scene<'a>> {
-        let (table, principal) = (
-            table(state).ok_or_else(|| unavailable("this replica is starting"))?,
-            &self.caller.identity.principal,
-        );
+        let table = table(state).ok_or_else(|| unavailable("this replica is starting"))?;
+        let principal = &self.caller.identity.principal;
         Ok(Scene {
             call: self,
             table,

@@ -28,7 +28,8 @@ pub(crate) async fn follow(
 ) {
     let mut known = Arc::<Catalog>::default();
     loop {
-        let (catalog, began) = (Arc::clone(&catalogs.borrow_and_update()), Instant::now());
+        let catalog = Arc::clone(&catalogs.borrow_and_update());
+        let began = Instant::now();
         let before = std::mem::replace(&mut known, Arc::clone(&catalog));
         let (mut names, before) = match zone.load_full().filter(|_| before.stamps.acls == catalog.stamps.acls)
         {
@@ -38,7 +39,8 @@ pub(crate) async fn follow(
                 Arc::default(),
             ),
         };
-        let (zone, own) = (Arc::clone(&zone), port.and_then(|port| own_endpoint(&cell, &datacenter, port)));
+        let zone = Arc::clone(&zone);
+        let own = port.and_then(|port| own_endpoint(&cell, &datacenter, port));
         let updating = cell.read_long(move |state| {
             update(&mut names, &before, &catalog, state.permissions_of_everybody());
             // Programs without an agent find the API under this name.

@@ -60,14 +60,17 @@ impl Protocol for Door {
 }
 
 async fn answer(door: ConsulFront, request: Request<Body>, connection: Connection) -> Result<Answer> {
-    let (front, (head, body), mut arrived) = (&door.front, request.into_parts(), Instant::now());
+    let front = &door.front;
+    let (head, body) = request.into_parts();
+    let mut arrived = Instant::now();
     if let Some(greeting) = greeting(&head) {
         return Ok(Answer::text(greeting));
     }
     let target = Target::of(&head)?;
     let (handler, name_at) = api::route(&head.method, &target.path)?;
-    let (kind, is_pretty, blocks) =
-        (handler.kind(&head.method), target.has("pretty"), target.has("index") || target.has("hash"));
+    let kind = handler.kind(&head.method);
+    let is_pretty = target.has("pretty");
+    let blocks = target.has("index") || target.has("hash");
     let answering = async {
         let consul = door.ready().await?;
         let identity = identify(&door, &head, &target, &connection)?;

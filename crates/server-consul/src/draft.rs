@@ -95,7 +95,8 @@ impl<'a> Draft<'a> {
     /// Of the checks that the service had and does not name again, it `keeps` some. Maintenance always stays.
     pub(crate) fn put_service(&mut self, mut service: Service, keeps: impl Fn(&Check) -> bool) -> Result<()> {
         files::encode_instance(self.existing_node()?, service.clone(), RESERVE_BYTES)?;
-        let (id, new) = (service.id.clone(), std::mem::take(&mut service.checks));
+        let id = service.id.clone();
+        let new = std::mem::take(&mut service.checks);
         let place = self.service(&id);
         service.checks = place.take().map(|before| before.checks).unwrap_or_default();
         service.checks.retain(|id, check| new.contains_key(id) || check.is_maintenance || keeps(check));

@@ -46,8 +46,8 @@ pub(crate) struct Derived {
 impl Derived {
     pub(crate) fn of(node: &Node, service: &Service) -> Derived {
         let checks = || node.checks.values().chain(service.checks.values());
-        let (health, address) =
-            (worst(checks()), if service.address.is_empty() { &node.address } else { &service.address });
+        let health = worst(checks());
+        let address = if service.address.is_empty() { &node.address } else { &service.address };
         let weight =
             if checks().any(|check| check.is_maintenance) { 0 } else { service.weights.at(health).into() };
         Derived { address: address.trim_matches(['[', ']', '.']).to_lowercase(), health, weight }

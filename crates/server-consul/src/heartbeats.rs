@@ -34,7 +34,8 @@ impl Heartbeats {
 }
 
 async fn pass_on(cell: Cell, mut waiting: mpsc::Receiver<Heartbeat>) {
-    let (mut batch, mut leadership) = (Vec::new(), cell.leadership());
+    let mut batch = Vec::new();
+    let mut leadership = cell.leadership();
     while waiting.recv_many(&mut batch, MAX_BATCH).await > 0 {
         let mut backoff = Backoff::up_to(Duration::from_millis(200));
         while !batch.is_empty() {

@@ -109,7 +109,8 @@ impl Leader<'_> {
     }
 
     async fn repair_nodes(&self) {
-        let (mut known, mut surveyed) = (Arc::<Catalog>::default(), Instant::now());
+        let mut known = Arc::<Catalog>::default();
+        let mut surveyed = Instant::now();
         loop {
             // Dead nodes age without a change.
             if surveyed.elapsed() > DEAD_NODE_LIMIT / 1_000 {

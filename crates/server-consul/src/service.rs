@@ -71,7 +71,8 @@ impl Consul {
         let mut known = ConsulMarks::default();
         loop {
             let next = feed.next().await;
-            let (before, marks) = (std::mem::replace(&mut known, next.marks), next.marks);
+            let before = std::mem::replace(&mut known, next.marks);
+            let marks = next.marks;
             if (marks.registry, marks.acls) != (before.registry, before.acls) {
                 self.registry_changed.notify_one();
             }
@@ -89,7 +90,8 @@ impl Consul {
     /// Keeps the catalog current.
     pub(crate) async fn follow_registry(self: Arc<Self>) {
         loop {
-            let (mut catalog, now) = (Catalog::clone(&self.catalogs.borrow()), Instant::now());
+            let mut catalog = Catalog::clone(&self.catalogs.borrow());
+            let now = Instant::now();
             let updating = self.front.cell.read_long(move |state| (catalog.update(state, now), catalog));
             let Ok((touched, catalog)) = updating.await else { return };
             let revision = catalog.stamps.newest();
@@ -103,8 +105,8 @@ impl Consul {
 
     /// The catalog, once it has all that the state of this replica has now.
     pub(crate) async fn catalog(&self) -> Result<Arc<Catalog>> {
-        let (needed, mut catalogs) =
-            (self.front.cell.read(ConsulMarks::of).registry, self.catalogs.subscribe());
+        let needed = self.front.cell.read(ConsulMarks::of).registry;
+        let mut catalogs = self.catalogs.subscribe();
         match timeout(CALL_LIMIT, catalogs.wait_for(|catalog| catalog.stamps.newest() >= needed)).await {
             Ok(Ok(catalog)) => Ok(Arc::clone(&catalog)),
             _ => Err(unavailable("this replica is still reading the catalog")),
@@ -210,8 +212,8 @@ impl Consul {
 
     /// Why a session with these terms cannot exist, in Consul's words.
     pub(crate) fn objection(&self, catalog: &Catalog, terms: &Terms) -> Option<String> {
-        let (host, is_cell) =
-            (catalog.host(&terms.node).filter(|host| host.node.is_some()), self.is_cell(&terms.node));
+        let host = catalog.host(&terms.node).filter(|host| host.node.is_some());
+        let is_cell = self.is_cell(&terms.node);
         if host.is_none() && !is_cell {
             return Some("Missing node registration".to_owned());
         }

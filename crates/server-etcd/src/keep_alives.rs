@@ -128,7 +128,8 @@ impl Queue {
 
     fn take(&mut self, count: usize) -> Turn {
         self.all.waiting.fetch_sub(count, Relaxed);
-        let (arrived, mut left) = (self.arrivals[0].0, count);
+        let arrived = self.arrivals[0].0;
+        let mut left = count;
         while let Some((_, together)) = self.arrivals.pop_front_if(|(_, together)| *together <= left) {
             left -= together;
         }

@@ -78,7 +78,8 @@ impl Connections {
 
 impl Linked {
     pub(crate) fn new(dialer: Dialer) -> Linked {
-        let (is_stale, sampling) = (watch::Sender::new(false), Arc::new(Semaphore::new(1)));
+        let is_stale = watch::Sender::new(false);
+        let sampling = Arc::new(Semaphore::new(1));
         let (known, reading, is_cut_off, verified) = Default::default();
         Linked { dialer, known, reading, is_stale, is_cut_off, sampling, verified }
     }
@@ -121,7 +122,8 @@ impl Linked {
         addresses: Vec<String>,
         secret: Option<u128>,
     ) -> Result<Connections, Status> {
-        let (dialer, user) = (self.dialer.clone(), secret.map(|secret| CellUser::new(id, secret)));
+        let dialer = self.dialer.clone();
+        let user = secret.map(|secret| CellUser::new(id, secret));
         let read = move || connections(&dialer, id, addresses, user);
         match self.dialer.fence_password {
             Some(_) => read(),
@@ -145,15 +147,14 @@ fn connections(
     let (transport, folder) =
         dialer.to_etcd(has_tls).map_err(|failure| Status::new(Code::FailedPrecondition, failure.message))?;
     let read = |name: &str| folder.as_ref().map_or(Ok(None), |folder| read_line(&folder.join(name)));
-    let (name, fence_password) = (
-        read("user")?.unwrap_or(ROOT.to_owned()),
-        read("fence-password")?.or(dialer.fence_password.map(str::to_owned)),
-    );
+    let name = read("user")?.unwrap_or(ROOT.to_owned());
+    let fence_password = read("fence-password")?.or(dialer.fence_password.map(str::to_owned));
     let login = read("password")?.map(|password| (name.trim().to_owned(), password));
     let members: Vec<String> = addresses.iter().map(|it| it.trim_start_matches(HTTPS).to_owned()).collect();
     let with_fence_password =
         |user: &str| fence_password.clone().map(|password| Some((user.to_owned(), password)));
-    let (own, given) = (user.as_ref().map(CellUser::login), Some(login.clone()));
+    let own = user.as_ref().map(CellUser::login);
+    let given = Some(login.clone());
     let upstream = |logins: &[&Option<Login>]| {
         Upstream::new(
             Arc::clone(&transport),
@@ -178,9 +179,10 @@ fn connections(
 
 /// `None` if the file does not exist.
 fn read_line(file: &Path) -> Result<Option<String>, Status> {
-    let (mut text, unusable) = (Vec::new(), |why: String| {
+    let mut text = Vec::new();
+    let unusable = |why: String| {
         Status::new(Code::FailedPrecondition, format_args!("cannot use {}: {why}", file.display()))
-    });
+    };
     match std::fs::File::open(file).and_then(|file| file.take(MAX_SECRET_BYTES).read_to_end(&mut text)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(unusable(error.to_string())),

@@ -146,7 +146,8 @@ impl Etcd {
     }
 
     pub(crate) fn header(&self, revision: i64) -> pb::Header {
-        let (cell, raft_term) = (&self.front.cell, self.leadership.borrow().term);
+        let cell = &self.front.cell;
+        let raft_term = self.leadership.borrow().term;
         pb::Header { cluster_id: cell.id(), member_id: cell.replica(), revision, raft_term }
     }
 
@@ -204,7 +205,8 @@ impl Etcd {
 
     /// Passes the first barrier as soon as there is a leader, so that serializable reads need none later.
     pub(crate) async fn catch_up(self: Arc<Self>) {
-        let (mut leadership, mut backoff) = (self.leadership.clone(), Backoff::default());
+        let mut leadership = self.leadership.clone();
+        let mut backoff = Backoff::default();
         while leadership.wait_for(|now| now.leader.is_some()).await.is_ok()
             && self.prepare_read(true).await.is_err()
         {
@@ -403,7 +405,8 @@ impl Handler {
 
     /// Completes when a call that waits or streams has to end, with the reason.
     pub(crate) async fn interruption(&self, needs: Needs) -> Status {
-        let (front, Caller { identity, needs_leader, .. }) = (&self.etcd.front, &self.caller);
+        let front = &self.etcd.front;
+        let Caller { identity, needs_leader, .. } = &self.caller;
         let earliest = Instant::now() + SHORTEST_STREAM;
         let outage = async {
             let lasting = || front.until_outage(|outage| outage.is_lasting && needs.is_ended_by(outage));

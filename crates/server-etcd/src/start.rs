@@ -43,7 +43,8 @@ impl Etcd {
         let cell = front.cell.clone();
         let feed = cell.follow_keyspace().expect("a replica starts its fronts once");
         let etcd = Arc::new(Etcd::new(front, overview, options, tls, dialer, feed.sender()));
-        let (writer, ticking) = (Arc::clone(&etcd.writer), cell.clone());
+        let writer = Arc::clone(&etcd.writer);
+        let ticking = cell.clone();
         tokio::spawn(cell.supervise("watches of the keyspace", Arc::clone(&etcd).follow(feed)));
         tokio::spawn(cell.supervise("calls of the keyspace", Arc::clone(&writer).submit_calls()));
         tokio::spawn(cell.supervise("catching up in the keyspace", Arc::clone(&etcd).catch_up()));

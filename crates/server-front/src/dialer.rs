@@ -106,7 +106,8 @@ fn secure(dialer: Dialer, folder: Option<&Path>, wants_tls: bool) -> Result<Secu
     let authorization = file("token").as_deref().map(read_token).transpose()?;
     let with_key =
         |own: PathBuf| CertificateFiles { key: file("client.key").unwrap_or(own.clone()), certificates: own };
-    let (authorities, certificate) = (file("ca.pem"), file("client.pem").map(with_key));
+    let authorities = file("ca.pem");
+    let certificate = file("client.pem").map(with_key);
     if !wants_tls && authorities.is_none() && certificate.is_none() {
         return Ok((dialer.transport, authorization));
     }

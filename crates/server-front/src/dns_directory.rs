@@ -46,7 +46,8 @@ pub async fn follow(cell: Cell, views: watch::Sender<View>) {
 }
 
 async fn catch_up(cell: &Cell) {
-    let (deadline, mut backoff) = (Instant::now() + CATCH_UP_LIMIT, Backoff::default());
+    let deadline = Instant::now() + CATCH_UP_LIMIT;
+    let mut backoff = Backoff::default();
     while let Err(error) = cell.read_barrier(deadline).await {
         if Instant::now() >= deadline {
             tracing::warn!(%error, "DNS is answering from this replica's local state, which may be out of date");

@@ -57,8 +57,8 @@ impl Health for HealthService {
         match self.status(&request.get_ref().service) {
             ServingStatus::ServiceUnknown => Err(Status::not_found("use the empty service name")),
             status => {
-                let (cause, response) =
-                    (self.0.cause_header(), HealthCheckResponse { status: status.into() });
+                let cause = self.0.cause_header();
+                let response = HealthCheckResponse { status: status.into() };
                 Ok(Response::from_parts(MetadataMap::from_headers(cause), response, Extensions::new()))
             }
         }

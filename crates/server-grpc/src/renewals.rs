@@ -25,7 +25,8 @@ pub(crate) const MAX_REQUEST_BYTES: usize = MAX_BATCH * 42;
 /// The new lease of each session in milliseconds; `None` if the session has ended.
 pub(crate) async fn renew(cell: &Cell, sessions: &[SessionId]) -> Result<Vec<Option<u32>>, ProposeError> {
     let renewal = cell.renew_leases(sessions.to_vec(), Instant::now() + LIMIT).await?;
-    let (state, lapsed) = (cell.view(), HashSet::<_>::from_iter(renewal.lapsed));
+    let state = cell.view();
+    let lapsed = HashSet::<_>::from_iter(renewal.lapsed);
     let lease_ms = |id: &SessionId| {
         let session = state.session(*id).filter(|_| !lapsed.contains(id))?;
         Some(session.lease_ms.max(renewal.granted_ms))
@@ -48,8 +49,9 @@ pub(crate) struct LeasesService(pub(crate) Arc<Front>);
 #[tonic::async_trait]
 impl Leases for LeasesService {
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewReply>, Status> {
-        let (asked, cell, arrival) =
-            (request.into_inner().keep_alives, &self.0.cell, self.0.observer.arrival());
+        let asked = request.into_inner().keep_alives;
+        let cell = &self.0.cell;
+        let arrival = self.0.observer.arrival();
         if asked.len() > MAX_BATCH {
             return Err(Status::invalid_argument("a call can have at most 16,384 KeepAlives"));
         }

@@ -178,7 +178,8 @@ impl Call {
         self,
         read: impl FnOnce(&Call, &State) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (deadline, front) = (self.deadline(), Arc::clone(&self.context.front));
+        let deadline = self.deadline();
+        let front = Arc::clone(&self.context.front);
         self.counted(RequestKind::List, self.barrier()).await?;
         let reading = front.admission.read_page(&front.cell, deadline, move |state| read(&self, state));
         reading.await.map_err(v1::Failure::from)?

@@ -55,7 +55,8 @@ pub(crate) async fn call(
     turn: &Turn<'_>,
 ) -> problem::Result<Response> {
     let connection = Connection::of(&head.extensions);
-    let (mut body_charge, charge) = (connection.memory.empty_charge(), connection.memory.empty_charge());
+    let mut body_charge = connection.memory.empty_charge();
+    let charge = connection.memory.empty_charge();
     let requests = if flow(method).is_stream {
         // Their requests are done as they arrive.
         let body = std::mem::take(body);
@@ -71,7 +72,8 @@ pub(crate) async fn call(
     };
     let answering = async {
         let pieces = etcd.answer(method, &head.headers, connection, requests).await?;
-        let (deframer, charge) = (Deframer::new(usize::MAX), connection.memory.empty_charge());
+        let deframer = Deframer::new(usize::MAX);
+        let charge = connection.memory.empty_charge();
         let mut responses = Responses { front: Arc::clone(front), method, pieces, deframer, charge };
         if !method.streams() {
             let response = responses.next().await?.unwrap_or_default();
@@ -176,7 +178,9 @@ impl Responses {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(response) = self.deframer.pop()? {
-                let (method, bytes, mut text) = (self.method, response.len(), Vec::new());
+                let method = self.method;
+                let bytes = response.len();
+                let mut text = Vec::new();
                 let translate =
                     move || json::put_response(method, response, &mut text).map(|()| Some(text.into()));
                 let text = translated(&self.front, bytes, translate).await;

@@ -107,7 +107,8 @@ fn report(endpoint: &str, head: &Parts, only: Option<&str>, mut checks: Vec<Chec
             format!("there is no such check; /{endpoint}?verbose lists them\n"),
         );
     }
-    let (mut list, mut passed) = (String::new(), true);
+    let mut list = String::new();
+    let mut passed = true;
     for Check { name, problem } in &checks {
         // Writing to a string cannot fail.
         let _ = match problem {

@@ -110,7 +110,8 @@ impl Problem {
     }
 
     pub(crate) fn into_response(self) -> Response {
-        let (status, retry_after_s) = (self.status, self.failure.retry_after_ms.div_ceil(1_000).max(1));
+        let status = self.status;
+        let retry_after_s = self.failure.retry_after_ms.div_ceil(1_000).max(1);
         let response = respond(status, MEDIA_TYPE, json_line(&self.details()));
         match status {
             StatusCode::UNAUTHORIZED => with_header(response, WWW_AUTHENTICATE, "Bearer"),

@@ -49,7 +49,8 @@ impl Protocol for Router {
     fn serve(&self, request: http::Request<Body>, connection: Connection) -> BoxFuture<'static, Response> {
         let (mut head, body) = request.into_parts();
         head.extensions.insert(connection);
-        let (context, head) = (Arc::clone(&self.0), Arc::new(head));
+        let context = Arc::clone(&self.0);
+        let head = Arc::new(head);
         Box::pin(async move { serve(&context, &head, body).await })
     }
 
@@ -109,7 +110,8 @@ async fn serve(context: &Arc<Context>, head: &Arc<Parts>, mut body: Body) -> Res
 }
 
 async fn answer(context: &Arc<Context>, head: &Arc<Parts>, body: &mut Body) -> Result<Response> {
-    let (front, everybody) = (&context.front, Principal::anonymous());
+    let front = &context.front;
+    let everybody = Principal::anonymous();
     let response = match Target::find(&head.method, head.uri.path()) {
         Some(Target::Api(route, path)) => return call(context, head, route, path, body).await,
         Some(Target::Etcd(method)) => return call_etcd(context, head, method, body).await,
@@ -148,7 +150,8 @@ async fn call(
     path: &str,
     body: &mut Body,
 ) -> Result<Response> {
-    let (front, identity) = (&context.front, identify(context, head));
+    let front = &context.front;
+    let identity = identify(context, head);
     let arrival = Arrival::now(&front.cell, &head.headers);
     let principal =
         identity.as_ref().map_or_else(|_| Principal::anonymous(), |identity| identity.principal.clone());
@@ -238,7 +241,8 @@ async fn admit<'a>(
     principal: Principal,
     is_urgent: bool,
 ) -> Result<Turn<'a>> {
-    let (observer, remote) = (&context.front.observer, Connection::of(&head.extensions).remote);
+    let observer = &context.front.observer;
+    let remote = Connection::of(&head.extensions).remote;
     observer.note_request(Some(remote));
     let pacing = if is_urgent { &context.urgent_pacing } else { &context.pacing };
     let turn = pacing.admit((remote.ip(), principal), observer.last_grpc_call())?;

@@ -31,7 +31,8 @@ pub(crate) async fn ask_any<T, F: Future<Output = Result<T, Failure>>>(
     deadline: Instant,
     ask: impl Fn(String) -> F,
 ) -> Result<T, Failure> {
-    let (mut asked, mut failed) = (FuturesUnordered::new(), None);
+    let mut asked = FuturesUnordered::new();
+    let mut failed = None;
     for (turn, address) in (0..MAX_ASKED).zip(addresses) {
         let answer = ask(address.clone());
         asked.push(async move {

@@ -44,7 +44,8 @@ impl Mirrors {
     }
 
     async fn declare_to(self: Arc<Self>, cell: String) {
-        let (mut backoff, mut reported) = (Backoff::up_to(DECLARE_EVERY), false);
+        let mut backoff = Backoff::up_to(DECLARE_EVERY);
+        let mut reported = false;
         while let Ok(addresses) = self.front.cell.read(|state| addresses_of(state, &cell)) {
             let mut refusals = Vec::new();
             for address in &addresses {
@@ -71,7 +72,8 @@ impl Mirrors {
             self.front.read_barrier(Instant::now() + DUTY_LIMIT).await?;
             let declaration = self.front.cell.read(|state| {
                 addresses_of(state, cell).ok().filter(|all| all.iter().any(|one| one == address))?;
-                let (own, history) = (self.front.cell.name().to_owned(), state.history().id);
+                let own = self.front.cell.name().to_owned();
+                let history = state.history().id;
                 Some(Declaration { cell: own, history, holdings: state.holdings_of(cell)?, seen: None })
             });
             let declaration = declaration.ok_or_else(|| unavailable("the list of cells was changed"))?;

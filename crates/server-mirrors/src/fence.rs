@@ -28,7 +28,8 @@ impl Mirrors {
     /// Runs while this replica leads.
     pub(crate) async fn examine_fence(&self) {
         let cell = &self.front.cell;
-        let (mut backoff, mut reminder) = (Backoff::up_to(MAX_PAUSE), Reminder::default());
+        let mut backoff = Backoff::up_to(MAX_PAUSE);
+        let mut reminder = Reminder::default();
         loop {
             if !cell.read(State::is_fenced) {
                 backoff.reset();

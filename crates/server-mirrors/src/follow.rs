@@ -70,7 +70,8 @@ impl Mirrors {
             wanted
         };
         let update = |id: u64| {
-            let (mirrors, turn) = (Arc::clone(self), usize::from(id as u8));
+            let mirrors = Arc::clone(self);
+            let turn = usize::from(id as u8);
             Updater { mirrors, id, turn, last_step: Instant::now(), reminder: Reminder::default() }.run()
         };
         crate::keep_tasks(&self.front.cell, wanted, update).await;
@@ -85,7 +86,8 @@ impl Updater {
     async fn run(mut self) {
         let mut backoff = Backoff::up_to(GRACE);
         while let Some(mirror) = self.mirror() {
-            let (began, step_before) = (Instant::now(), self.last_step);
+            let began = Instant::now();
+            let step_before = self.last_step;
             match self.try_each_replica(&mirror).await {
                 _ if self.last_step != step_before => backoff.reset(),
                 Interruption::Restored => self.report(&mirror, restored(&mirror), true).await,
@@ -110,7 +112,9 @@ impl Updater {
             Ok(addresses) => addresses,
             Err(failure) => return Interruption::Here(failure),
         };
-        let (step_before, mut is_restored, mut failed) = (self.last_step, false, None);
+        let step_before = self.last_step;
+        let mut is_restored = false;
+        let mut failed = None;
         for _ in &addresses {
             self.turn = (self.turn + 1) % addresses.len();
             let address = &addresses[self.turn];
@@ -165,7 +169,8 @@ impl Updater {
             self.propose([mirror.command(Action::Past { at: mirror.position(), past })]).await?;
             mirror.past = past;
         }
-        let (before, current_ms) = (mirror.clone(), current_ms.unwrap_or(mirror.current_ms));
+        let before = mirror.clone();
+        let current_ms = current_ms.unwrap_or(mirror.current_ms);
         if let Some(old) =
             mirror.revision.filter(|_| planted::is(Bug::MirrorStepTorn) && difference.items.len() > 1)
         {

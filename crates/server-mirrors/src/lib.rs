@@ -77,7 +77,8 @@ pub(crate) struct Mirrors {
 
 impl Mirrors {
     pub(crate) fn new(front: Arc<Front>, dialer: Dialer) -> Mirrors {
-        let (streams, catching_up) = (Arc::new(Semaphore::new(MAX_STREAMS)), Semaphore::new(MAX_CATCHING_UP));
+        let streams = Arc::new(Semaphore::new(MAX_STREAMS));
+        let catching_up = Semaphore::new(MAX_CATCHING_UP);
         Mirrors { front, dialer, streams, catching_up, received_bytes: Arc::default() }
     }
 
@@ -92,7 +93,8 @@ impl Mirrors {
         deadline: Instant,
     ) -> Result<Reply, Failure> {
         let identity = translate::caller_identity(by.principal.clone(), &[]);
-        let (request, mut requests) = (Request { identity, command: command.into() }, Requests::default());
+        let request = Request { identity, command: command.into() };
+        let mut requests = Requests::default();
         let encoded = request.encode_with(&self.front.conditions_of(by));
         let pushed = encoded.and_then(|encoded| requests.push_encoded(&request, &encoded));
         pushed.map_err(|error| translate::batch_failure(&error))?;

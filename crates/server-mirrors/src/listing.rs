@@ -59,8 +59,8 @@ impl Mirrors {
         revision: u64,
         deadline: Instant,
     ) -> Result<MirrorStatus, Failure> {
-        let (within, mut entries) =
-            (messages::scope(within, self.front.cell.name())?, AwaitedEntries::of(&self.front.cell));
+        let within = messages::scope(within, self.front.cell.name())?;
+        let mut entries = AwaitedEntries::of(&self.front.cell);
         self.front.read_barrier_for(caller, deadline).await?;
         loop {
             let mirror = self.mirror_around(&caller.principal, &within)?;

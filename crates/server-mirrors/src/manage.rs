@@ -36,7 +36,8 @@ impl Mirrors {
         sender: Sender,
         request: ChangeRequest,
     ) -> Result<ChangeReply, Failure> {
-        let (verb, deadline) = (request.verb(), translate::deadline(request.deadline_ms));
+        let verb = request.verb();
+        let deadline = translate::deadline(request.deadline_ms);
         self.front.read_barrier_for(by, deadline).await?;
         self.check_version()?;
         if verb == Verb::Identify {
@@ -59,7 +60,8 @@ impl Mirrors {
         if matches!(verb, Verb::Add | Verb::HandOver) && self.is_of_consul(&target) {
             return Err(invalid(NO_KEYS_OF_CONSUL));
         }
-        let (mut reply, version) = (ChangeReply::default(), self.front.cell.read(State::version));
+        let mut reply = ChangeReply::default();
+        let version = self.front.cell.read(State::version);
         let (operation, command) = match verb {
             Verb::Add => {
                 let (cell, source, summary) = self.describe(request.source, deadline).await?;
@@ -170,7 +172,9 @@ impl Mirrors {
         request: ChangeRequest,
         deadline: Instant,
     ) -> Result<(), Failure> {
-        let (verb, root, cell) = (request.verb(), Scope::Tree(Path::root()), &self.front.cell);
+        let verb = request.verb();
+        let root = Scope::Tree(Path::root());
+        let cell = &self.front.cell;
         self.permit(
             by,
             &if verb == Verb::ForgetLeases { Scope::Keys(bytes::Bytes::new()) } else { root.clone() },

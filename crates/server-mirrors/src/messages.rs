@@ -88,7 +88,8 @@ pub(crate) fn wire_declaration(
             Tenure::FailedOver(revision) => (WireTenure::FailedOver, revision),
             Tenure::Switched(revision) => (WireTenure::Switched, revision),
         };
-        let (source, target) = (Some(wire_scope(source)), Some(wire_scope(target)));
+        let source = Some(wire_scope(source));
+        let target = Some(wire_scope(target));
         wire::Holding { source, history: *history, target, tenure: tenure.into(), revision }
     };
     wire::Declaration {

@@ -63,7 +63,8 @@ impl Mirrors {
         purpose: Purpose,
     ) -> Result<Option<(Pull, Step)>, Failure> {
         let mut client = self.dialer.connect(&mirror.cell, address).await?;
-        let (own, target) = (view.clone(), mirror.target.clone());
+        let own = view.clone();
+        let target = mirror.target.clone();
         let first = FollowRequest {
             source: Some(wire_source(&mirror.cell, &mirror.source)),
             history: mirror.history,
@@ -72,11 +73,12 @@ impl Mirrors {
             with_ttls: view.version() >= LAPSE_VERSION,
             checksums: self.compute(move |_| own.mirror_checksums(&target)).await?,
         };
-        let ((requests, sent), asked_ms) = (mpsc::channel(1), self.now_ms());
+        let (requests, sent) = mpsc::channel(1);
+        let asked_ms = self.now_ms();
         requests.try_send(first).map_err(|_| ended())?;
         let replies = in_time(client.follow(ReceiverStream::new(sent))).await?.into_inner();
-        let (cell, memory) =
-            (self.front.cell.clone(), Claim { all: Arc::clone(&self.received_bytes), own: 0 });
+        let cell = self.front.cell.clone();
+        let memory = Claim { all: Arc::clone(&self.received_bytes), own: 0 };
         let mut pull = Pull { cell, target: mirror.target.clone(), purpose, memory, requests, replies };
         let Some((answer, end)) = pull.receive().await? else { return Ok(None) };
         let target = mirror.target.clone();

@@ -70,8 +70,8 @@ impl Mirrors {
             .map_err(|_| failure(Code::Overloaded, format!("it already serves {MAX_STREAMS} mirrors")))?;
         let (replies, received) = mpsc::channel(1);
         tokio::spawn(async move {
-            let (_place, served) =
-                (place, Served { mirrors: &self, identity, requests, replies: replies.clone() });
+            let _place = place;
+            let served = Served { mirrors: &self, identity, requests, replies: replies.clone() };
             let ended = tokio::select! {
                 biased;
                 () = self.front.stopped() => Ok(()),
@@ -135,10 +135,12 @@ impl Served<'_> {
             return self.reply(FollowReply { restored: true, ..FollowReply::default() }).await;
         };
         let front = &self.mirrors.front;
-        let (mut entries, mut confirmed, mut looked) =
-            (AwaitedEntries::of(&front.cell), Instant::now(), Instant::now());
+        let mut entries = AwaitedEntries::of(&front.cell);
+        let mut confirmed = Instant::now();
+        let mut looked = Instant::now();
         self.mirrors.keeping_view(self.request()).await??;
-        let (mut asked, mut sent) = (Instant::now(), cursor.revision());
+        let mut asked = Instant::now();
+        let mut sent = cursor.revision();
         loop {
             sleep_until(looked + STEP_EVERY).await;
             // A revision without changes waits for the next confirmation, unless a switch waits for it.
@@ -209,7 +211,8 @@ impl Served<'_> {
     ) -> Result<(), Failure> {
         // After the read, so that a revoked token gets nothing that was written since.
         self.mirrors.front.authenticator.check(&self.identity)?;
-        let (mut items, mut value_bytes) = (Vec::new(), difference.value_bytes());
+        let mut items = Vec::new();
+        let mut value_bytes = difference.value_bytes();
         for item in difference.items {
             item.encode(&mut items);
             if items.len() >= REPLY_BYTES {

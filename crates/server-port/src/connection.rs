@@ -79,7 +79,8 @@ pub(crate) struct ClientConnection<S> {
 impl<S> ClientConnection<S> {
     pub(crate) fn new(stream: S, places: Places, traffic: Arc<Traffic>) -> ClientConnection<S> {
         traffic.connections.fetch_add(1, Relaxed);
-        let (beginning, deadline) = (Beginning::Http2 { bytes: 0 }, Box::pin(sleep(SLOW_CLIENT_LIMIT)));
+        let beginning = Beginning::Http2 { bytes: 0 };
+        let deadline = Box::pin(sleep(SLOW_CLIENT_LIMIT));
         let phase = Phase::Silent { beginning, silent: places.arrive(), deadline };
         ClientConnection {
             stream,
@@ -111,7 +112,8 @@ pub fn connections(
     max_connections: usize,
 ) -> impl Stream<Item = io::Result<impl AsyncRead + AsyncWrite + Connected<ConnectInfo = ()> + Send + Unpin>>
 {
-    let (places, traffic) = (Places::of(max_connections), Arc::<Traffic>::default());
+    let places = Places::of(max_connections);
+    let traffic = Arc::<Traffic>::default();
     let accepted = transport::incoming(listener, Places::to_accept(max_connections));
     accepted.map_ok(move |stream| ClientConnection::new(stream, places.clone(), Arc::clone(&traffic)))
 }

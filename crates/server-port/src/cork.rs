@@ -94,7 +94,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Cork<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let (mut this, bytes) = (self.0.lock(), slices.iter().map(|slice| slice.len()).sum::<usize>());
+        let mut this = self.0.lock();
+        let bytes = slices.iter().map(|slice| slice.len()).sum::<usize>();
         this.is_unflushed = true;
         if this.unsent.len() + bytes > MAX_BYTES {
             ready!(this.poll_send(context))?;

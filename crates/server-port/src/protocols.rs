@@ -79,7 +79,8 @@ impl Protocols {
     /// Serves a connection until it ends. Once the replica stops or the certificate of the client expires, only the requests
     /// under way are answered.
     pub(crate) async fn serve(self: Arc<Self>, stream: impl Stream, client: Connection) {
-        let (front, unread) = (&self.services.front, Unread::new(&client.memory));
+        let front = &self.services.front;
+        let unread = Unread::new(&client.memory);
         let cork = Cork::new(stream);
         let stream = TokioIo::new(Inspected::new(cork.clone(), Arc::clone(&unread)));
         let service = service_fn(|request| self.services.call(request, client.clone(), &unread));

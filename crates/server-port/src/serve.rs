@@ -45,7 +45,8 @@ pub struct Ports {
 impl Ports {
     /// `max_connections` applies to all ports together, except Consul's.
     pub fn new(front: Arc<Front>, max_connections: usize, trusted_proxies: Vec<IpAddr>) -> Ports {
-        let (places, traffic) = (Places::of(max_connections), Arc::default());
+        let places = Places::of(max_connections);
+        let traffic = Arc::default();
         Ports { front, max_connections, trusted_proxies, places, traffic }
     }
 
@@ -79,14 +80,16 @@ impl Ports {
                     (Places::for_http1(most), most)
                 }
             };
-            let (front, trusted_proxies) = (Arc::clone(&front), trusted_proxies.clone());
+            let front = Arc::clone(&front);
+            let trusted_proxies = trusted_proxies.clone();
             let protocols = Protocols::new(Services { front, protocols, trusted_proxies }, entrance);
             let incoming = transport::incoming_callers(listener, Places::to_accept(most));
             incoming.map(move |accepted| (accepted, entrance, Arc::clone(&protocols), places.clone())).boxed()
         };
         let incoming = stream::select_all(doors.into_iter().map(accept));
         Box::pin(async move {
-            let (mut incoming, mut connections) = (incoming.take_until(stopping), JoinSet::new());
+            let mut incoming = incoming.take_until(stopping);
+            let mut connections = JoinSet::new();
             while let Some((accepted, entrance, protocols, places)) = incoming.next().await {
                 let Ok(stream) = accepted else { continue };
                 let caller = stream.connect_info();

@@ -52,7 +52,8 @@ impl Services {
         if let Some(client) = self.forwarded_for(&head.headers, connection.remote.ip()) {
             connection.remote.set_ip(client);
         }
-        let (is_grpc, memory) = (is_grpc(&head), connection.memory.clone());
+        let is_grpc = is_grpc(&head);
+        let memory = connection.memory.clone();
         let lacks_date = !is_grpc && head.version == Version::HTTP_2;
         let brake =
             Brake::new(memory.clone(), gives_way.then(|| Arc::clone(&self.front.admission.congestion)));

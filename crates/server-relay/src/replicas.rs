@@ -95,7 +95,8 @@ pub(crate) struct Upstream {
 impl Replicas {
     pub(crate) fn new(addresses: Vec<String>, cell: OwnCell, transport: Arc<dyn Transport>) -> Replicas {
         let pool = Arc::new(Pool::new(transport, Timeouts::default()));
-        let (cell, reports) = (Arc::new(cell), Reports::default());
+        let cell = Arc::new(cell);
+        let reports = Reports::default();
         let known = Known {
             given: addresses.len(),
             replicas: addresses

@@ -100,7 +100,8 @@ impl Service {
     }
 
     async fn open(&self, request: Request<Streaming<v1::SessionRequest>>) -> Result<Replies, Status> {
-        let (headers, mut requests) = (self.admit(request.metadata())?, request.into_inner());
+        let headers = self.admit(request.metadata())?;
+        let mut requests = request.into_inner();
         let first = timeout(OPEN_LIMIT, requests.message()).await.unwrap_or(Ok(None))?;
         let Some((open, first)) = first.and_then(|first| Some((first.open.clone()?, first))) else {
             return Err(Status::invalid_argument("the first message of a session stream must be `open`"));
@@ -109,7 +110,8 @@ impl Service {
         if let Err(why) = self.replicas.cell.check_client(&open.cell) {
             return Ok(refused(translate::failure(FailureCode::Unavailable, why)));
         }
-        let (mut upstream, mut refusers) = (self.replicas.connect(&[]).await?, Vec::new());
+        let mut upstream = self.replicas.connect(&[]).await?;
+        let mut refusers = Vec::new();
         let (mut head, to_replica, replies) = loop {
             let opened = {
                 let Ok(Some(_turn)) = timeout(TURN_LIMIT, upstream.turn_to_open()).await else {
@@ -130,7 +132,8 @@ impl Service {
         head.ended.iter().for_each(|failure| upstream.note_refusal(failure));
         hide_replicas(&mut head, &self.replicas);
         let Some(session) = head.opened.as_ref().map(|opened| opened.session) else { return Ok(only(head)) };
-        let (replicas, nonce) = (Arc::clone(&self.replicas), Bytes::copy_from_slice(&open.nonce));
+        let replicas = Arc::clone(&self.replicas);
+        let nonce = Bytes::copy_from_slice(&open.nonce);
         let relay = Relay { replicas, upstream, session, nonce };
         Ok(relay.start(head, requests, (to_replica, replies), self.stop.clone()).map(Ok).boxed())
     }

@@ -94,7 +94,8 @@ impl Relay {
             }
             of_task.note(Note::End);
         });
-        let (mut head, mut is_over) = (Some(Box::new(head)), false);
+        let mut head = Some(Box::new(head));
+        let mut is_over = false;
         stream::poll_fn(move |context| {
             if is_over || head.is_some() {
                 return Poll::Ready(head.take().map(|head| *head));

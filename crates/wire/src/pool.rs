@@ -82,9 +82,11 @@ impl Pool {
     }
 
     fn connect(&self, address: String) -> Connection {
-        let (transport, timeouts) = (Arc::clone(&self.transport), self.timeouts);
+        let transport = Arc::clone(&self.transport);
+        let timeouts = self.timeouts;
         let made = async move {
-            let (began, windows) = (Instant::now(), (STREAM_WINDOW, STREAM_WINDOW * STREAMS as u32));
+            let began = Instant::now();
+            let windows = (STREAM_WINDOW, STREAM_WINDOW * STREAMS as u32);
             let channel = shared_channel(transport, &address, timeouts, windows).await.map_err(Arc::new)?;
             Ok(Connected { channel, took: began.elapsed() })
         };
@@ -94,8 +96,8 @@ impl Pool {
 
     /// Whether a session with a working stream may open another one now. If so, the move is recorded.
     pub fn admit_move(&self, now: Instant) -> bool {
-        let (mut moves, step) =
-            (self.moves.lock().unwrap_or_else(PoisonError::into_inner), self.align(now, MOVES.1));
+        let mut moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner);
+        let step = self.align(now, MOVES.1);
         *moves = if step > moves.0 { (step, 1) } else { (moves.0, moves.1.saturating_add(1)) };
         moves.1 <= MOVES.0
     }

@@ -31,7 +31,8 @@ pub async fn probe_http(
     request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     let sent = sender.send_request(request.map(Full::new));
     let mut answer = std::pin::pin!(async {
-        let ((head, mut body), mut beginning) = (sent.await?.into_parts(), Vec::new());
+        let (head, mut body) = sent.await?.into_parts();
+        let mut beginning = Vec::new();
         while beginning.len() < body_bytes
             && let Some(Ok(frame)) = body.frame().await
         {

@@ -251,7 +251,8 @@ impl tower::Service<Uri> for Connector {
 
     fn call(&mut self, _: Uri) -> Self::Future {
         let connecting = self.transport.connect(&self.address);
-        let (address, timeout) = (self.address.clone(), self.timeout);
+        let address = self.address.clone();
+        let timeout = self.timeout;
         Box::pin(async move {
             match tokio::time::timeout(timeout, connecting).await {
                 Ok(stream) => Ok(TokioIo::new(stream?)),

@@ -64,7 +64,8 @@ impl Driver {
         lease: Duration,
     ) -> Result<Self> {
         let log = cell.file(&format!("{}.log", client.name()));
-        let ((input, requests), (replies, output)) = (pipe()?, pipe()?);
+        let (input, requests) = pipe()?;
+        let (replies, output) = pipe()?;
         let mut command = isolated(&client.command[0], &cell.file(""));
         command.args(&client.command[1..]).envs(client.variables.clone());
         command.stdin(input).stdout(output).stderr(File::options().create(true).append(true).open(&log)?);

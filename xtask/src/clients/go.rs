@@ -65,8 +65,9 @@ pub(super) fn analyse(setting: &Setting, tally: &mut Tally) -> Result<()> {
 }
 
 fn apidiff(setting: &Setting, released: &Path) -> Result<()> {
-    let (program, api, name) =
-        (setting.folder.join("apidiff"), setting.folder.join("released.api"), name(setting)?);
+    let program = setting.folder.join("apidiff");
+    let api = setting.folder.join("released.api");
+    let name = name(setting)?;
     let mut build = tool(setting, "go", &["build", "-C", "tools", "-ldflags=-w", "-o"])?;
     build.arg(&program).arg("golang.org/x/exp/cmd/apidiff");
     succeed(setting, "go-build", build)?;

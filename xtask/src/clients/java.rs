@@ -62,7 +62,8 @@ pub(super) fn driver(setting: &Setting) -> Result<Vec<PathBuf>> {
 
 pub(super) fn install(setting: &Setting, tally: &mut Tally) -> Result<()> {
     checks::run_installed(setting, "java", |folder| {
-        let (client, example) = (folder.join("bramah/clients/java"), folder.join("example"));
+        let client = folder.join("bramah/clients/java");
+        let example = folder.join("example");
         succeed(setting, "install", maven(&client, &["install", "-DskipTests"])?)?;
         fs::rename(client.join("example"), &example)?;
         succeed(setting, "compile", maven(&example, &["compile", "dependency:copy-dependencies"])?)?;

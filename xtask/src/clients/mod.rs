@@ -79,7 +79,10 @@ impl Suite {
 }
 
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
-    let (mut program, mut released, mut suites, mut conditions) = (None, None, Vec::new(), Vec::new());
+    let mut program = None;
+    let mut released = None;
+    let mut suites = Vec::new();
+    let mut conditions = Vec::new();
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("program") => program = Some(PathBuf::from(arguments.value()?)),
@@ -120,7 +123,8 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     for condition in conditions {
         let setting = Setting { condition, released: released.clone(), ..Setting::new(&root, &store) };
         for suite in &suites {
-            let (title, began) = (suite.title(condition), Instant::now());
+            let title = suite.title(condition);
+            let began = Instant::now();
             println!("==> {title}");
             results.push((title, suite.tally(&setting), began.elapsed()));
         }

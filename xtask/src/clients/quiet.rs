@@ -45,7 +45,9 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     }
     // A proxy reports no other address to move to, and quiet sessions behind a mount stay where they began.
     let must_move = !matches!(setting.condition, Condition::Proxied | Condition::Mounted);
-    let (began, mut places, mut moved_after) = (Instant::now(), Vec::new(), None);
+    let began = Instant::now();
+    let mut places = Vec::new();
+    let mut moved_after = None;
     let end = |moved_after: Option<Duration>| match moved_after {
         Some(after) => SHORTEST.max(after + 2 * DEFAULT_LEASE),
         None if must_move => LONGEST,

@@ -87,7 +87,8 @@ fn short_lived_holder(me: &Participant<'_>, lock: &Value) -> Result<Driver> {
 }
 
 fn cache(me: &Participant<'_>) -> Result<()> {
-    let (driver, path) = (me.connect()?, me.path("file"));
+    let driver = me.connect()?;
+    let path = me.path("file");
     let read = json!({ "op": "cached_get", "path": path });
     let write = |value| me.cell.set(slice::from_ref(&path), value);
     driver.call(json!({ "op": "cache", "path": me.directory }))?;
@@ -114,7 +115,8 @@ fn cache(me: &Participant<'_>) -> Result<()> {
 }
 
 fn watches(me: &Participant<'_>) -> Result<()> {
-    let (driver, directory) = (me.connect()?, me.path("watched"));
+    let driver = me.connect()?;
+    let directory = me.path("watched");
     let mut created = vec![directory.clone()];
     // The files of one transaction share a revision.
     let mut create = |count: usize| {
@@ -139,7 +141,9 @@ fn watches(me: &Participant<'_>) -> Result<()> {
 }
 
 fn expiry(me: &Participant<'_>) -> Result<()> {
-    let (driver, ephemeral, watched) = (me.connect()?, me.path("ephemeral"), me.path("watched"));
+    let driver = me.connect()?;
+    let ephemeral = me.path("ephemeral");
+    let watched = me.path("watched");
     driver.call(increment(me, 1, 1))?;
     driver.call(json!({ "op": "lock", "path": me.path("lock") }))?;
     driver.call(json!({ "op": "ephemeral", "path": ephemeral, "value": "7" }))?;
@@ -175,7 +179,8 @@ fn expiry(me: &Participant<'_>) -> Result<()> {
 
 fn revocation(me: &Participant<'_>) -> Result<()> {
     let lock = |name| json!({ "op": "lock", "path": me.path(name) });
-    let (holder, rival) = (me.connect()?, me.connect_rival()?);
+    let holder = me.connect()?;
+    let rival = me.connect_rival()?;
     holder.call(lock("told"))?;
     rival.send(lock("told"))?;
     let began = Instant::now();
@@ -209,9 +214,11 @@ fn revocation(me: &Participant<'_>) -> Result<()> {
 }
 
 fn semaphore(me: &Participant<'_>) -> Result<()> {
-    let (path, permits) = (common_path(me), me.correct.len());
+    let path = common_path(me);
+    let permits = me.correct.len();
     let request = |op, permits| json!({ "op": op, "path": path, "permits": permits });
-    let (driver, rival) = (me.connect()?, me.connect_rival()?);
+    let driver = me.connect()?;
+    let rival = me.connect_rival()?;
     let acquired = driver.call(request("acquire_permit", permits))?;
     let is_permit = |index| acquired["sequencer"].to_string().contains(&format!("{path}/{index}#x"));
     expect(&format!("{acquired} is one of the permits"), &json!((0..permits).any(is_permit)), true)?;
@@ -232,7 +239,9 @@ fn semaphore(me: &Participant<'_>) -> Result<()> {
 }
 
 fn queue(me: &Participant<'_>) -> Result<()> {
-    let (driver, path, languages) = (me.connect()?, common_path(me), me.correct.len());
+    let driver = me.connect()?;
+    let path = common_path(me);
+    let languages = me.correct.len();
     let is_my_turn = |turn: usize| me.correct[turn % languages].language == me.client.language;
     // Each language takes an item of each, and ten items show whether the names are ordered as numbers.
     let items = (languages * languages).max(10);
@@ -266,7 +275,9 @@ fn queue(me: &Participant<'_>) -> Result<()> {
 }
 
 fn work_queue(me: &Participant<'_>) -> Result<()> {
-    let (driver, rival, path) = (me.connect()?, me.connect_rival()?, me.path("queue"));
+    let driver = me.connect()?;
+    let rival = me.connect_rival()?;
+    let path = me.path("queue");
     let put = |value| driver.call(json!({ "op": "put", "path": path, "value": value }));
     let claim = json!({ "op": "claim", "path": path, "count": 3 });
     let delivers = |reply: Value, value, attempt| {
@@ -300,7 +311,8 @@ fn work_queue(me: &Participant<'_>) -> Result<()> {
 fn periods(me: &Participant<'_>) -> Result<()> {
     // The second period of this length lasts from 2017 to 2065.
     let start = json!({ "op": "once_per", "path": me.path("job"), "count": 1_500_000_000 });
-    let (driver, rival) = (me.connect()?, me.connect_rival()?);
+    let driver = me.connect()?;
+    let rival = me.connect_rival()?;
     expect("a new job starts", &driver.call(start.clone())?["started"], true)?;
     expect("it starts again", &rival.call(start.clone())?["started"], false)?;
     me.cell.set(&[me.path("job")], "started 1499999999999\n")?;
@@ -343,7 +355,8 @@ fn registry(me: &Participant<'_>) -> Result<()> {
             "tags": ["v2", language], "metadata": { "note": "<ü> \"quoted\"" },
         })
     };
-    let (driver, id) = (me.connect()?, me.client.language);
+    let driver = me.connect()?;
+    let id = me.client.language;
     let instances =
         |count: usize| driver.call(json!({ "op": "instances", "service": "web", "count": count }));
     driver.call(json!({ "op": "register", "service": "web", "id": id, "instance": instance(id) }))?;

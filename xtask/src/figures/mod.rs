@@ -51,7 +51,8 @@ pub fn record_report(root: &Path, arguments: &str, measure: impl FnOnce() -> Res
             String::from_iter(runs().map(|(_, it)| format!("\n  {it}")))
         )
     })?;
-    let (report, mut quoted) = (measure()?, json!({}));
+    let report = measure()?;
+    let mut quoted = json!({});
     for pointer in
         quotes::pointers(&PAGES.iter().map(|page| read(root, page)).collect::<Result<String>>()?, run)
     {

@@ -8,7 +8,8 @@ use super::measurement::Measurement;
 const MARKER: &str = "<!-- figures -->";
 
 pub(super) fn filled(page: &str, data: &Value) -> Result<String> {
-    let (mut text, mut is_marked) = (String::new(), false);
+    let mut text = String::new();
+    let mut is_marked = false;
     for line in page.lines() {
         is_marked = line == MARKER || (is_marked && (line.is_empty() || line.starts_with('|')));
         let key = line.strip_prefix("| `").and_then(|rest| rest.split_once("` |")).filter(|_| is_marked);

@@ -46,7 +46,8 @@ fn contained(metadata: &Value) -> Result<Vec<&Value>> {
     let nodes = metadata["resolve"]["nodes"].as_array().context("cargo metadata has no resolved graph")?;
     let program = packages.iter().find(|package| package["name"] == "bramah");
     let program = program.and_then(|package| package["id"].as_str()).context("there is no package bramah")?;
-    let (mut found, mut waiting) = (BTreeSet::from([program]), vec![program]);
+    let mut found = BTreeSet::from([program]);
+    let mut waiting = vec![program];
     while let Some(id) = waiting.pop() {
         let node = nodes.iter().find(|node| node["id"] == id);
         for dependency in node.and_then(|node| node["deps"].as_array()).into_iter().flatten() {

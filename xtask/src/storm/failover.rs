@@ -34,7 +34,8 @@ pub(super) fn run(
     let count = ["--leader-crashes", &CRASHES_A_SEED.to_string(), "--far-apart", "0"].map(str::to_owned);
     let arguments = [&count, arguments].concat();
     let seeds = crashes.div_ceil(CRASHES_A_SEED);
-    let (next, taken) = (AtomicU64::new(1), Mutex::new((Vec::new(), Vec::new())));
+    let next = AtomicU64::new(1);
+    let taken = Mutex::new((Vec::new(), Vec::new()));
     thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| {
@@ -63,7 +64,9 @@ pub(super) fn run(
     }
     times.sort_by(f64::total_cmp);
     let at = |part: f64| times.get(((times.len() as f64 - 1.0) * part) as usize).copied().unwrap_or(0.0);
-    let (median, p99, longest) = (at(0.5), at(0.99), at(1.0));
+    let median = at(0.5);
+    let p99 = at(0.99);
+    let longest = at(1.0);
     println!("{} fail-overs: median {median:.0} ms, p99 {p99:.0} ms, maximum {longest:.0} ms", times.len());
     let path = root.join(PICTURE);
     fs::create_dir_all(path.parent().unwrap_or(root))?;
@@ -79,7 +82,10 @@ pub(super) fn run(
 }
 
 fn picture(times: &[f64], median: f64, p99: f64) -> String {
-    let (left, top, width, height) = (60.0, 40.0, 800.0, 240.0);
+    let left = 60.0;
+    let top = 40.0;
+    let width = 800.0;
+    let height = 240.0;
     let end = (times.last().copied().unwrap_or(1.0).min(p99 * 1.6) / COLUMN_MS).ceil() * COLUMN_MS;
     let columns = (end / COLUMN_MS) as usize;
     let mut counts = vec![0_u64; columns.max(1)];

@@ -61,7 +61,11 @@ struct Plan {
 }
 
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
-    let (mut minutes, mut seeds, mut one, mut json, mut bugs) = (None, None, None, false, false);
+    let mut minutes = None;
+    let mut seeds = None;
+    let mut one = None;
+    let mut json = false;
+    let mut bugs = false;
     let mut crashes = None;
     let mut jobs = thread::available_parallelism()?.get();
     let mut passed_on = Vec::new();
@@ -309,7 +313,8 @@ impl Total {
 fn run_seeds(root: &Path, program: &Path, plan: &Plan) -> Total {
     let began = Instant::now();
     let total = Mutex::new(Total::default());
-    let (next, over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let next = AtomicUsize::new(0);
+    let over = AtomicBool::new(false);
     let random_seed = AtomicU64::new(plan.fresh_from);
     let next_seed = || {
         let place = next.fetch_add(1, Ordering::Relaxed);

@@ -141,7 +141,8 @@ impl Datacenter {
             let inner = free_addresses(2)?;
             format!("-data-dir {node} {}", self.configure_consul(node, &own, &inner[0], &inner[1])?)
         } else {
-            let (cell, Addresses { http, dns }) = (self.cell_addresses(), &own);
+            let cell = self.cell_addresses();
+            let Addresses { http, dns } = &own;
             format!(
                 "--addresses {cell} --node {node} --advertise 127.0.0.1 --listen {http} --dns-listen {dns}"
             )

@@ -57,7 +57,9 @@ pub fn run(setting: &Setting, name: &str, checks: Checks) -> Tally {
 
 pub fn summary(results: &[(impl Display, Tally, Duration)]) -> ExitCode {
     let counts = |passed, failed, left_out| format!("{passed} passed, {failed} failed, {left_out} left out");
-    let (mut passed, mut failed, mut left_out) = (0, 0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
+    let mut left_out = 0;
     println!("\n==> summary");
     for (name, tally, took) in results {
         let line = counts(tally.passed, tally.failures.len(), tally.left_out.len());

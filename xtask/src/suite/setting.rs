@@ -104,7 +104,8 @@ impl Setting {
         let venv = self.cache()?.join("python").join(format!("{name}-{:016x}", hasher.finish()));
         let lock = File::create(self.cache()?.join(format!("python-{name}.lock")))?;
         lock.lock().context("cannot lock the cache")?;
-        let (python, installed) = (venv.join("bin/python"), venv.join("installed.txt"));
+        let python = venv.join("bin/python");
+        let installed = venv.join("installed.txt");
         if !python.exists() || !fs::read_to_string(&installed).is_ok_and(|text| text == wanted) {
             eprintln!("xtask: installing the Python packages for {name}");
             let mut create = command("python3", &["-m", "venv", "--clear"]);

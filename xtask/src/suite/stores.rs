@@ -60,8 +60,10 @@ impl Store {
     }
 
     pub fn arguments_in(&self, cell: &str, members: &[Member], index: usize) -> String {
-        let (Member { clients, peers, advertised, .. }, number) = (&members[index], index + 1);
-        let (mut listened, mut url) = (format!("http://{clients}"), format!("http://{clients}"));
+        let Member { clients, peers, advertised, .. } = &members[index];
+        let number = index + 1;
+        let mut listened = format!("http://{clients}");
+        let mut url = format!("http://{clients}");
         if advertised != clients {
             url = format!("https://{advertised}");
             listened += &format!(",{url}");

@@ -76,7 +76,8 @@ pub(super) struct Scope<'a> {
 
 pub(super) fn run(root: &Path, scope: Scope<'_>) -> Result<Vec<Step>> {
     let Scope { tiers, is_full, skips_basic } = scope;
-    let (slow_tests, is_quick) = (Tiers::read(root)?, tiers.contains(&Tier::Quick));
+    let slow_tests = Tiers::read(root)?;
+    let is_quick = tiers.contains(&Tier::Quick);
     let mut build = None;
     let mut steps = thread::scope(|scope| {
         let beside = scope.spawn(|| if is_quick { without_build(root) } else { Vec::new() });
@@ -88,7 +89,8 @@ pub(super) fn run(root: &Path, scope: Scope<'_>) -> Result<Vec<Step>> {
     });
     let Some(build) = build else { return Ok(steps) };
     let listed = build.programs.iter().map(|program| Ok((program.clone(), rust_tests::list(program, &[])?)));
-    let (binaries, tests) = (workspace::target(root)?.join("debug"), listed.collect::<Result<_>>()?);
+    let binaries = workspace::target(root)?.join("debug");
+    let tests = listed.collect::<Result<_>>()?;
     let built = Built { root, is_full, binaries, tests, rest: OnceLock::new() };
     if is_quick {
         steps.push(Step::run("clippy", || Ok(rust_tests::lints(root, &build))));

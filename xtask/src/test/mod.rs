@@ -30,8 +30,10 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     let passed_on =
         own.iter().position(|word| word == "--").map(|place| own.split_off(place)).unwrap_or_default();
     let passed_on = passed_on.into_iter().skip(1).map(ValueExt::string).collect::<Result<Vec<_>, _>>()?;
-    let (mut arguments, mut tier, mut is_full, mut words) =
-        (lexopt::Parser::from_args(own), None, false, Vec::new());
+    let mut arguments = lexopt::Parser::from_args(own);
+    let mut tier = None;
+    let mut is_full = false;
+    let mut words = Vec::new();
     let mut skips_basic = false;
     while let Some(argument) = arguments.next()? {
         match argument {
@@ -47,7 +49,9 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
     ensure!(!skips_basic || tier == Some(Tier::Quick), "--skip-basic needs --quick");
 
     processes::end_all_on_signal()?;
-    let (root, began, mut words) = (workspace::root()?, Instant::now(), words.into_iter());
+    let root = workspace::root()?;
+    let began = Instant::now();
+    let mut words = words.into_iter();
     if let Some(name) = words.next() {
         ensure!(tier.is_none(), "the tests of a crate have no tiers: select some with a filter");
         let selection =

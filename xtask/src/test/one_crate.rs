@@ -40,7 +40,8 @@ pub(super) fn run(root: &Path, selection: Selection) -> Result<Vec<Step>> {
         "{} has no integration tests; those of a running replica are in server/it",
         folder_of(package)
     );
-    let (command, mut built) = (build_command(package, kind)?, None);
+    let command = build_command(package, kind)?;
+    let mut built = None;
     let mut steps = vec![Step::run("build", || {
         let build = built.insert(shared_build::build(root, &command)?);
         Ok(Outcome { passed: 0, ..rust_tests::lints(root, build) })

@@ -37,8 +37,9 @@ pub(super) fn text(steps: &[Step], took: Duration) -> String {
         lines.extend(list.iter().map(|one| format!("  {one}")));
     }
     let sum = |count: fn(&Outcome) -> u64| steps.iter().map(|step| count(&step.outcome)).sum::<u64>();
-    let (passed, failed, skipped) =
-        (sum(|it| it.passed), sum(|it| it.failures.len() as u64), sum(|it| it.skipped));
+    let passed = sum(|it| it.passed);
+    let failed = sum(|it| it.failures.len() as u64);
+    let skipped = sum(|it| it.skipped);
     lines.push(format!("\n{passed} passed, {failed} failed, {skipped} skipped"));
     lines.join("\n")
 }

@@ -133,7 +133,8 @@ impl<'a> TestCell<'a> {
     pub(crate) fn variable(&self) -> (&'static str, String) {
         let file =
             |exists: bool, name: &str| if exists { self.setting.folder.join(name) } else { PathBuf::new() };
-        let (addresses, cluster) = (self.addresses(), self.cluster());
+        let addresses = self.addresses();
+        let cluster = self.cluster();
         let local = self.entry().unwrap_or(&cluster);
         let description = json!({
             "condition": self.setting.condition.to_string(),
@@ -219,7 +220,8 @@ impl<'a> TestCell<'a> {
 
     fn put_behind_proxy(&mut self, plan: &mut Plan<'_>) -> Result<()> {
         self.run()?;
-        let (listen, replicas) = (free_address()?, direct(&self.cluster()));
+        let listen = free_address()?;
+        let replicas = direct(&self.cluster());
         let mut proxy = isolated(self.setting.store.program(), &self.setting.folder);
         proxy.args(["proxy", "--cell", "--listen", &listen, "--addresses", &replicas]);
         let mut probe = format!("ls / --addresses {listen}");
@@ -261,8 +263,8 @@ impl<'a> TestCell<'a> {
             (cluster.address(0).to_owned(), cluster.members.len())
         };
         let is_settled = |replica: &&Value| {
-            let (version, newest) =
-                (&replica["figures"]["cell_version"], &replica["figures"]["newest_version"]);
+            let version = &replica["figures"]["cell_version"];
+            let newest = &replica["figures"]["newest_version"];
             replica["voter"] == true && version.is_number() && version == newest
         };
         within(PATIENCE, || {

@@ -10,6 +10,7 @@ mod modules;
 mod published;
 mod purity;
 mod versions;
+mod bindings;
 mod snippets;
 mod sources;
 mod home_folders;
@@ -53,6 +54,7 @@ pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
         problems.extend(versions::problems(file));
         if file.path.ends_with(".rs") && !file.path.contains(GENERATED) {
             problems.extend(sources::problems(file));
+            problems.extend(bindings::problems(file));
         }
     }
     problems.extend(dependencies::problems(&files)?);

@@ -69,12 +69,14 @@ fn add<'a>(
     let tokens = rust_code::tokens(text);
     let children = rust_code::modules(&tokens);
     for &child in &children {
-        let (path, folder) = (within(&path, child), format!("{folder}/{child}"));
+        let path = within(&path, child);
+        let folder = format!("{folder}/{child}");
         for file in [format!("{folder}.rs"), format!("{folder}/mod.rs")] {
             add(files, &folder, &file, path.clone(), modules);
         }
     }
-    let (items, imports) = (rust_code::items(&tokens), rust_code::imports(&tokens));
+    let items = rust_code::items(&tokens);
+    let imports = rust_code::imports(&tokens);
     modules.insert(path, Module { file, children, items, imports, uses: rust_code::own_paths(&tokens) });
 }
 
@@ -130,7 +132,8 @@ fn resolve<'a>(modules: &Modules<'a>, from: &[&'a str], path: &[&'a str], reexpo
 fn forbidden(modules: &Modules<'_>, user: &[&str], used: &[&str]) -> Option<String> {
     let common = user.iter().zip(used).take_while(|(one, other)| one == other).count();
     // A module may use its parents and all modules within itself.
-    let (above, below) = (*user.get(common)?, *used.get(common)?);
+    let above = *user.get(common)?;
+    let below = *used.get(common)?;
     let parent = &modules[&used[..common]];
     let place = |name: &str| parent.children.iter().position(|child| *child == name);
     (place(below) > place(above)).then(|| {

@@ -21,7 +21,8 @@ pub(super) struct Path<'a> {
 /// The tokens of a file. Items with `#[cfg(test)]` are left out.
 pub(super) fn tokens(text: &str) -> Vec<Token<'_>> {
     let mut all = Vec::new();
-    let (mut rest, mut line) = (text, 1);
+    let mut rest = text;
+    let mut line = 1;
     while !rest.is_empty() {
         let (length, is_code) = next_piece(rest);
         let (piece, after) = rest.split_at(length);

@@ -117,7 +117,8 @@ impl World {
         let at_first =
             if self.run.trouble == Trouble::Cold { self.run.first_troubled() } else { self.run.instances };
         self.update(Time::ZERO, at_first);
-        let (from, to) = (Time::ZERO + self.run.from, Time::ZERO + self.run.to);
+        let from = Time::ZERO + self.run.from;
+        let to = Time::ZERO + self.run.to;
         let pause = SERVICE.as_secs_f64() / (self.run.instances as f64 * self.run.load);
         let mut now = Time::ZERO;
         let mut joined = false;

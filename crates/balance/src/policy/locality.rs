@@ -77,7 +77,8 @@ impl Policy for Locality {
         }
         // The prototype needs no set, only its type and settings.
         let inner = self.inner.over(&Arc::default());
-        let (zone, callers) = (self.zone.clone(), self.callers.clone());
+        let zone = self.zone.clone();
+        let callers = self.callers.clone();
         Box::new(Locality { zone, inner, callers, random: self.random.clone(), zones })
     }
 

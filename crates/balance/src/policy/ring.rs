@@ -36,7 +36,8 @@ impl Ring {
     /// Creates the policy with 160 points per unit of weight and no load bound. Only calls without a key use
     /// the seed.
     pub fn seeded(seed: u64) -> Self {
-        let (set, random) = (Arc::default(), RandomSource::seeded(seed));
+        let set = Arc::default();
+        let random = RandomSource::seeded(seed);
         let points = Points::default();
         Ring { set, random, points_each: POINTS_PER_WEIGHT, most_points: MAX_POINTS, excess: None, points }
     }

@@ -90,7 +90,8 @@ impl TwoChoices {
             let busy = self.set.per_weight(self.set[place].busy(context.now) * mean, place, context.now);
             self.cost(place, busy, context.now)
         };
-        let (one, other) = (by_weight.drawn(context), by_weight.drawn(context));
+        let one = by_weight.drawn(context);
+        let other = by_weight.drawn(context);
         if load(other) < load(one) { other } else { one }
     }
 

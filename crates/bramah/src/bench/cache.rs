@@ -42,9 +42,11 @@ pub(super) async fn read(shared: &Shared, args: &BenchArgs, names: Arc<Names>) -
     fill(&cache, &paths).await?;
 
     read_for(&cache, &paths, args.warmup).await?;
-    let (misses, began) = (cache.usage().misses, Instant::now());
+    let misses = cache.usage().misses;
+    let began = Instant::now();
     let (reads, latency) = read_for(&cache, &paths, args.seconds).await?;
-    let (rate, misses) = (reads as f64 / began.elapsed().as_secs_f64(), cache.usage().misses - misses);
+    let rate = reads as f64 / began.elapsed().as_secs_f64();
+    let misses = cache.usage().misses - misses;
     target.close().await;
     let text = format!(
         "{} cached reads per second on one thread\n  {} files, {misses} misses\n  latency ns: p50 {}  p99 {}",
@@ -74,7 +76,9 @@ fn timer_cost() -> Duration {
 /// Returns the number of reads, and the nanoseconds that some of them took, without the cost of timing them.
 async fn read_for(cache: &Cache, paths: &[String], seconds: f64) -> Result<(u64, Histogram<u64>), Failure> {
     let timer = timer_cost();
-    let (end, mut latency, mut reads) = (Instant::now() + Duration::from_secs_f64(seconds), histogram()?, 0);
+    let end = Instant::now() + Duration::from_secs_f64(seconds);
+    let mut latency = histogram()?;
+    let mut reads = 0;
     for path in paths.iter().cycle() {
         reads += 1;
         let began = (reads % TIMED_EVERY == 0).then(Instant::now);
@@ -115,7 +119,8 @@ pub(super) async fn write(shared: &Shared, args: &BenchArgs, names: Arc<Names>) 
     let writer = access.clone().bramah(0).await.map_err(unavailable)?;
     writer.make_folder().await.map_err(unavailable)?;
     writer.client().set(CACHED, "").await?;
-    let (mut targets, mut caches) = (Vec::new(), Vec::new());
+    let mut targets = Vec::new();
+    let mut caches = Vec::new();
     for index in 0..args.clients {
         let target = access.clone().bramah(index).await.map_err(unavailable)?;
         caches.push(target.client().cache(CACHED).await?);
@@ -125,7 +130,8 @@ pub(super) async fn write(shared: &Shared, args: &BenchArgs, names: Arc<Names>) 
     let plan = Plan::new(args).unpaced();
     let (cached, others) =
         tokio::join!(write_cached(writer.client(), &caches, args, &plan), write_others(access, plan.clone()));
-    let ((latency, stale_reads), others) = (cached?, others?);
+    let (latency, stale_reads) = cached?;
+    let others = others?;
     futures_util::future::join_all(targets.into_iter().chain([writer]).map(Target::close)).await;
     let milliseconds = |of: &Histogram<u64>| {
         let [p50, p99] = [0.5, 0.99].map(|quantile| of.value_at_quantile(quantile) as f64 / 1_000.0);
@@ -159,7 +165,9 @@ async fn write_cached(
     args: &BenchArgs,
     plan: &Plan,
 ) -> Result<(Histogram<u64>, u64), Failure> {
-    let (mut latency, mut stale_reads, paths) = (histogram()?, 0, [CACHED.to_owned()]);
+    let mut latency = histogram()?;
+    let mut stale_reads = 0;
+    let paths = [CACHED.to_owned()];
     let interval = Duration::from_secs(1) / args.rate.unwrap_or(WRITES_PER_SECOND);
     while latency.is_empty() || Instant::now() < plan.end {
         let next = Instant::now() + interval;

@@ -205,7 +205,8 @@ impl Target for Etcd {
 
     /// Tries again if another caller was first. Only the success is counted.
     async fn update(&self, key: usize, value: Bytes) -> Result<(), String> {
-        let (known, key) = (&self.names.revisions[key], self.key(key));
+        let known = &self.names.revisions[key];
+        let key = self.key(key);
         let mut revision = known.load(Relaxed);
         loop {
             match self.swap(&key, revision, value.clone()).await? {

@@ -170,7 +170,8 @@ async fn run_callers<C: Caller>(all: Vec<C>, plan: &Plan) -> Result<Measured, St
         first_error: Mutex::new(None),
     });
     let mut callers = JoinSet::new();
-    let (count, now) = (all.len() as u32, Instant::now());
+    let count = all.len() as u32;
+    let now = Instant::now();
     for (caller, number) in all.into_iter().zip(0..) {
         let schedule = plan.interval.map(|interval| (now + interval * number, interval * count));
         callers.spawn(call_until_end(caller, number.into(), schedule, plan.clone(), Arc::clone(&shared)));
@@ -283,7 +284,8 @@ pub(crate) async fn prepare<T: Target>(connections: &[T], args: &BenchArgs) -> R
     let mut loaders: JoinSet<Result<(), String>> = JoinSet::new();
     for loader in 0..LOADERS {
         let target = connections[loader % connections.len()].clone();
-        let (next, values) = (Arc::clone(&next), Arc::clone(&values));
+        let next = Arc::clone(&next);
+        let values = Arc::clone(&values);
         loaders.spawn(async move {
             loop {
                 let key = next.fetch_add(1, Ordering::Relaxed);

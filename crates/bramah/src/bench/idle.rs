@@ -21,7 +21,8 @@ pub(super) async fn run(shared: &Shared, args: &BenchArgs) -> Result<(), Failure
     let before = replicas(shared).await?;
     let held = open_all(shared, args.clients).await?;
     tokio::time::sleep(Duration::from_secs_f64(args.warmup)).await;
-    let (begun, idle) = (Instant::now(), replicas(shared).await?);
+    let begun = Instant::now();
+    let idle = replicas(shared).await?;
     tokio::time::sleep(Duration::from_secs_f64(args.seconds)).await;
     let after = replicas(shared).await?;
     let seconds = begun.elapsed().as_secs_f64();

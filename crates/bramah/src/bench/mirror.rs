@@ -52,7 +52,8 @@ pub(super) async fn run(shared: &Shared, args: &BenchArgs) -> Result<(), Failure
     let mut writes: Vec<Write> = first.try_collect().await?;
     wait_for(&target, &writes).await?;
 
-    let (plan, is_complete) = (Plan::new(args), OnceLock::new());
+    let plan = Plan::new(args);
+    let is_complete = OnceLock::new();
     let writing = async {
         writes.extend(write_until(&source, args, plan.end).await?);
         wait_for(&target, &writes).await?;
@@ -91,13 +92,15 @@ pub(super) async fn run(shared: &Shared, args: &BenchArgs) -> Result<(), Failure
 async fn write(source: &Client, number: u32, args: &BenchArgs) -> Result<Write, Error> {
     let mut contents = number.to_string().into_bytes();
     contents.resize(contents.len().max(args.value_bytes as usize), b' ');
-    let (file, checksum) = (number % FILES, XxHash3_64::oneshot(&contents));
+    let file = number % FILES;
+    let checksum = XxHash3_64::oneshot(&contents);
     let written = source.set(format!("{DIRECTORY}/{file:02}"), contents).await?;
     Ok(Write { file, checksum, revision: written.revision, acknowledged: Instant::now() })
 }
 
 async fn write_until(source: &Client, args: &BenchArgs, end: Instant) -> Result<Vec<Write>, Error> {
-    let (began, interval) = (Instant::now(), Duration::from_secs(1) / args.rate.unwrap_or(RATE));
+    let began = Instant::now();
+    let interval = Duration::from_secs(1) / args.rate.unwrap_or(RATE);
     let schedule = (0..).map(|number| (number, began + interval * number));
     let calls =
         schedule.take_while(|(_, due)| Instant::now().max(*due) < end).map(|(number, due)| async move {
@@ -130,7 +133,9 @@ async fn list_until(target: &Client, is_complete: &OnceLock<()>) -> Result<Vec<L
 /// mismatches: listings that differ from the source after the newest write shown so far, and writes never shown.
 fn compare(writes: &[Write], listings: &[Listing]) -> (Vec<Instant>, usize) {
     let counts: HashMap<u64, usize> = writes.iter().map(|write| write.checksum).zip(1..).collect();
-    let (mut source, mut shown, mut mismatches) = (BTreeMap::new(), Vec::new(), 0);
+    let mut source = BTreeMap::new();
+    let mut shown = Vec::new();
+    let mut mismatches = 0;
     for listing in listings {
         let count = listing.checksums.iter().filter_map(|checksum| counts.get(checksum).copied()).max();
         for write in writes.iter().take(count.unwrap_or(0)).skip(shown.len()) {

@@ -201,7 +201,8 @@ async fn measure<T: Target>(
 /// CPU time between the beginning and the end of the plan.
 async fn cpu_between(shared: &Shared, args: &BenchArgs, plan: &Plan) -> CpuTime {
     tokio::time::sleep_until(plan.begin.into()).await;
-    let (servers_before, generator_before) = (server_cpu(shared, args).await, cpu::own());
+    let servers_before = server_cpu(shared, args).await;
+    let generator_before = cpu::own();
     let threads_before = cpu::Threads::of(&args.server_pids);
     tokio::time::sleep_until(plan.end.into()).await;
     let generator = cpu::own().saturating_sub(generator_before);

@@ -91,7 +91,8 @@ async fn open_sessions(
 }
 
 async fn keep(client: Client, jeopardies: &Arc<AtomicU64>) -> Result<Client, Failure> {
-    let (mut events, jeopardies) = (client.session_events(), Arc::clone(jeopardies));
+    let mut events = client.session_events();
+    let jeopardies = Arc::clone(jeopardies);
     let watch = client.watch(WATCHED).await?;
     tokio::spawn(async move {
         while let Some(event) = events.next().await {
@@ -119,8 +120,8 @@ async fn grant_leases(addresses: &[String], count: usize) -> Result<Vec<i64>, St
 
 /// A busy etcd refuses some grants, so this tries for about a minute.
 async fn grant_lease(client: &bramah_etcd::Client) -> Result<i64, bramah_etcd::Status> {
-    let (request, end) =
-        (pb::LeaseGrantRequest { ttl: LEASE.as_secs() as i64, id: 0 }, Instant::now() + LEASE * 5);
+    let request = pb::LeaseGrantRequest { ttl: LEASE.as_secs() as i64, id: 0 };
+    let end = Instant::now() + LEASE * 5;
     loop {
         match client.call(methods::LEASE_GRANT, &request).await {
             Err(_) if Instant::now() < end => sleep(Duration::from_millis(200)).await,
@@ -157,7 +158,8 @@ async fn keep_leases(addresses: Vec<String>, first: usize, leases: Vec<i64>) {
 async fn renew_at(address: &str, leases: &[i64]) -> Result<(), bramah_etcd::Status> {
     let client = bramah_etcd::Client::connect_in_plain_text(address).await?;
     let (mut requests, mut responses) = client.open(methods::LEASE_KEEP_ALIVE).await?;
-    let (mut ticks, mut unanswered) = (interval(LEASE / 3 / PARTS), HashSet::new());
+    let mut ticks = interval(LEASE / 3 / PARTS);
+    let mut unanswered = HashSet::new();
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut parts = leases
         .chunks(leases.len().div_ceil(PARTS as usize))

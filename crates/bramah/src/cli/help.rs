@@ -26,7 +26,8 @@ const EXAMPLES: &str = "  bramah dev                                 # a cell on
 
 /// The definition of the program, whose help lists the commands in groups. clap has no headings for them.
 pub(super) fn grouped(program: Command) -> Command {
-    let (style, mut lists) = (*program.get_styles().get_header(), String::new());
+    let style = *program.get_styles().get_header();
+    let mut lists = String::new();
     for (heading, names) in GROUPS {
         let commands = names.iter().filter_map(|name| program.find_subcommand(name)).cloned();
         let commands = commands.zip(0..).map(|(command, place)| command.display_order(place));

@@ -259,7 +259,9 @@ impl LocalCell {
             .collect();
         let data = self.folder().join(format!("replica-{id}"));
         let log = self.open_log(id)?;
-        let (executable, keep, tls) = (self.executable.clone(), self.keep, self.tls.clone());
+        let executable = self.executable.clone();
+        let keep = self.keep;
+        let tls = self.tls.clone();
         let replica = self.replica(id);
         let mut command = Command::new(executable);
         command.args([

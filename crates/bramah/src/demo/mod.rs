@@ -81,7 +81,8 @@ async fn demo(shared: &Shared, args: &DemoArgs) -> Result<(), Failure> {
 
 /// Prints the address of the dashboard at a replica that the first kill spares, and gives a person time to open it.
 async fn show_dashboard(cell: &mut LocalCell, progress: &Progress) -> Result<(), Failure> {
-    let (leader, addresses) = (cell.wait_for_leader().await?, cell.addresses());
+    let leader = cell.wait_for_leader().await?;
+    let addresses = cell.addresses();
     let scheme = if cell.authority().is_some() { "https" } else { "http" };
     // Replicas are numbered from 1, so this is the one after the leader.
     progress
@@ -95,7 +96,8 @@ async fn show_dashboard(cell: &mut LocalCell, progress: &Progress) -> Result<(),
 
 /// A client for each replica, which uses that replica as long as it is running.
 async fn connect(cell: &LocalCell) -> Result<Vec<Client>, Failure> {
-    let (mut clients, addresses) = (Vec::new(), cell.addresses());
+    let mut clients = Vec::new();
+    let addresses = cell.addresses();
     for index in 0..addresses.len() {
         let builder = cell.client().addresses(&addresses[..]).name("bramah demo").route(Route::Fixed(index));
         clients.push(builder.deadline(CALL_LIMIT).connect().await?);

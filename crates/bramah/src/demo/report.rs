@@ -109,7 +109,8 @@ impl Report {
         }
         line("replicas agree", if self.replicas_agree { "yes".into() } else { "NO".into() });
         line("increments per second", with_separators(self.increments_per_second().round() as u64));
-        let (workers, seconds) = (with_separators(self.workers), self.elapsed.as_secs_f64());
+        let workers = with_separators(self.workers);
+        let seconds = self.elapsed.as_secs_f64();
         line(
             "measured with",
             format!("{workers} workers through 3 replicas, {} counters, {seconds:.1} s", self.counters.len()),

@@ -149,7 +149,8 @@ impl ServiceDemo {
     /// Continues for some time, and draws the shares meanwhile.
     async fn play(&self, length: Duration, display: &Display) -> CallCounts {
         drop(self.callers.take());
-        let (mut all, end) = (CallCounts::default(), tokio::time::Instant::now() + length);
+        let mut all = CallCounts::default();
+        let end = tokio::time::Instant::now() + length;
         while tokio::time::Instant::now() < end {
             tokio::time::sleep(DRAW_EVERY).await;
             let counts = self.callers.take();

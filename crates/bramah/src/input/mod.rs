@@ -56,7 +56,8 @@ pub fn shortened(text: &str) -> String {
 pub fn items(text: &str) -> Vec<String> {
     let mut items: Vec<String> = Vec::new();
     for part in bare(text).split([',', ';']) {
-        let (before, mut goes_on) = (items.len(), false);
+        let before = items.len();
+        let mut goes_on = false;
         for word in part.split_whitespace() {
             match items[before..].last_mut() {
                 Some(item) if goes_on || word.starts_with('=') => item.push_str(word),

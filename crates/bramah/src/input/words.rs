@@ -51,7 +51,8 @@ fn quoted(text: &str, quote: char) -> Option<(Cow<'_, str>, &str)> {
         let (word, after) = text.split_once(quote)?;
         return Some((word.into(), after));
     }
-    let (mut word, mut chars) = (String::new(), text.chars());
+    let mut word = String::new();
+    let mut chars = text.chars();
     loop {
         match chars.next()? {
             '"' => return Some((word.into(), chars.as_str())),

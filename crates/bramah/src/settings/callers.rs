@@ -60,7 +60,8 @@ fn rates(text: &str) -> Result<Vec<(String, u32)>, String> {
         let wrong =
             || format!("{item:?} is not a name with a rate; write batch=100, with a rate of at least 1");
         let (name, rate) = item.rsplit_once('=').ok_or_else(wrong)?;
-        let (name, rate) = (input::bare(name), value::number(rate.trim().trim_end_matches("/s")).ok());
+        let name = input::bare(name);
+        let rate = value::number(rate.trim().trim_end_matches("/s")).ok();
         let rate = rate.and_then(|rate| rate.try_into().ok()).filter(|rate| *rate > 0 && !name.is_empty());
         if rates.iter().any(|(other, _)| other == name) {
             return Err(format!("{name:?} has two rates"));

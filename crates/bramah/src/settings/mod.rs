@@ -198,7 +198,8 @@ impl Settings {
             ));
         }
         if self.members.len().is_multiple_of(2) && !self.members.is_empty() {
-            let (many, fewer) = (self.members.len(), self.members.len() - 1);
+            let many = self.members.len();
+            let fewer = self.members.len() - 1;
             self.warnings.push(format!(
                 "{many} members survive no more failures than {fewer}, but there is one more that can fail: use an odd number",
             ));

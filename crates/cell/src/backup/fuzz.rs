@@ -17,7 +17,8 @@ fn files() {
                 let is_whole = Backup::verify(&*bytes).is_ok();
                 let Ok(read) = Backup::read(&*bytes) else { return };
                 assert!(is_whole);
-                let (header, mut again) = (read.header().clone(), Vec::new());
+                let header = read.header().clone();
+                let mut again = Vec::new();
                 read.write(&mut again).expect("a Vec takes all");
                 assert_eq!(Backup::read(&*again).expect("it was written now").header(), &header);
             });
@@ -53,7 +54,9 @@ fn repaired(mut bytes: Vec<u8>) -> Vec<u8> {
     let text = u32_at(&bytes, 16);
     let Some(head) = bytes[..end].get(..START.saturating_add(text)) else { return bytes };
     let checksum = crc32c::crc32c_append(crc32c::crc32c(&head[..12]), &head[16..]);
-    let (mut at, mut chunks, mut body_bytes) = (head.len(), 0, 0);
+    let mut at = head.len();
+    let mut chunks = 0;
+    let mut body_bytes = 0;
     bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
     while at + CHUNK_HEAD_BYTES < end {
         let data = at + CHUNK_HEAD_BYTES;

@@ -23,7 +23,8 @@ pub(super) struct ChunkReader<R> {
 impl<R: Read> ChunkReader<R> {
     /// For a file of which the head was read.
     pub(super) fn after(head: &[u8], input: R) -> Self {
-        let (file_bytes, position) = (head.len() as u64, Position::after(head));
+        let file_bytes = head.len() as u64;
+        let position = Position::after(head);
         Self { input, file_bytes, position, chunk: Vec::new(), read: 0, ended: false, failure: None }
     }
 

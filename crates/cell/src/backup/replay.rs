@@ -183,7 +183,8 @@ impl Replay {
     /// # Errors
     /// After an error, the replay must not be used again.
     pub fn apply(&mut self, segment: &Segment, mut seen: impl FnMut(Changes)) -> Result<(), ReplayError> {
-        let (history, next) = (self.backup.header.history, self.index() + 1);
+        let history = self.backup.header.history;
+        let next = self.index() + 1;
         if segment.history != history || !(segment.first()..=segment.last()).contains(&next) {
             return Err(ReplayError::Foreign { history, next });
         }
@@ -215,7 +216,8 @@ impl Replay {
         };
         let passed_ms =
             Batch::cell_time_ms(&entry.batch).unwrap_or(0).saturating_sub(self.backup.state.time_ms());
-        let (last_ms, expected_ms) = (self.time_ms(), self.time_ms().saturating_add(passed_ms));
+        let last_ms = self.time_ms();
+        let expected_ms = self.time_ms().saturating_add(passed_ms);
         let was_behind = self.behind_ms > CLOCK_NOISE_MS;
         if wall_ms < last_ms || self.behind_ms > 0 {
             self.behind_ms = expected_ms.saturating_add(self.behind_ms).saturating_sub(wall_ms);

@@ -47,7 +47,8 @@ impl Inherited {
 
     /// Notes that the cache of a session is empty. Returns the tickets that waited only for this one.
     pub(super) fn note_empty(&mut self, session: SessionId) -> Vec<Ticket> {
-        let (mut woken, subtrees) = (Vec::new(), self.declared.subtrees_of(session));
+        let mut woken = Vec::new();
+        let subtrees = self.declared.subtrees_of(session);
         if subtrees.is_empty() || !self.emptied.insert(session) {
             return woken;
         }

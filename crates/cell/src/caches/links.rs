@@ -99,7 +99,8 @@ pub(crate) struct CacheLinks {
 impl CacheLinks {
     /// Also returns the messages for this replica, and those for another leader.
     pub(crate) fn new(replica: ReplicaId) -> (Arc<Self>, Receiver<Incoming>, Receiver<RelayedCacheRequest>) {
-        let ((to_this_replica, incoming), (to_leader, outgoing)) = (queue(), queue());
+        let (to_this_replica, incoming) = queue();
+        let (to_leader, outgoing) = queue();
         let (attached, last_number, counts) = Default::default();
         (
             Arc::new(Self { replica, attached, last_number, to_this_replica, to_leader, counts }),

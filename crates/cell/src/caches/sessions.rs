@@ -218,7 +218,8 @@ impl CachingSessions {
     }
 
     fn receive(&mut self, incoming: Incoming, state: &State, pending: &PendingWrites, now: Instant) {
-        let (session, request) = (incoming.session, &incoming.request);
+        let session = incoming.session;
+        let request = &incoming.request;
         let is_newer = self.epochs.get(&session).is_none_or(|epoch| epoch.number < request.epoch);
         if is_newer && request.number == 1 && state.session(session).is_some() {
             self.begin_epoch(&incoming, now);
@@ -412,7 +413,8 @@ impl CachingSessions {
     /// Stops waiting for caches whose leases are over.
     fn end_leases(&mut self, now: Instant) {
         let over = self.inherited.as_ref().filter(|inherited| inherited.until <= now);
-        let (mut silent, mut last) = (over.map_or(0, Inherited::sessions_left), None);
+        let mut silent = over.map_or(0, Inherited::sessions_left);
+        let mut last = None;
         if over.is_some() {
             self.end_inheritance();
         }

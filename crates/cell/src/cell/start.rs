@@ -85,7 +85,8 @@ impl Cell {
     ) -> Pin<Box<dyn Future<Output = Result<Cell, StartError>> + Send>> {
         Box::pin(async move {
             config.check()?;
-            let (mut repairs, mut leader) = (0..MAX_REPAIRS, None);
+            let mut repairs = 0..MAX_REPAIRS;
+            let mut leader = None;
             loop {
                 let error = match start(config.clone(), world.clone(), spans.clone(), gauge.clone()).await {
                     Ok(cell) => return Ok(cell),
@@ -154,14 +155,17 @@ async fn open(
     entrance: Option<Entrance>,
     gauge: Option<Gauge>,
 ) -> Result<Opened, StartError> {
-    let (config, disk) = (config.clone(), Arc::clone(&world.disk));
+    let config = config.clone();
+    let disk = Arc::clone(&world.disk);
     let open_all = move || {
         let mut folder = DataFolder::open_by(Arc::clone(&disk), &config.data, owner, entrance)?;
         folder.check_not_contradicted()?;
         let snapshots = folder.open_snapshots().map_err(StartError::Snapshot)?;
-        let (events, bytes) = (config.tuning.events_kept, config.tuning.events_kept_bytes);
+        let events = config.tuning.events_kept;
+        let bytes = config.tuning.events_kept_bytes;
         let bounds = Bounds { events, bytes, ..Bounds::default() };
-        let (shared, version) = (Arc::clone(&disk), config.tuning.newest_version);
+        let shared = Arc::clone(&disk);
+        let version = config.tuning.newest_version;
         let load = || StateMachineAdapter::open_within(shared, snapshots.clone(), bounds, version, gauge);
         let needed = needed_at_start(&config.tuning, &snapshots);
         let mut options = config.tuning.log.clone();
@@ -226,7 +230,8 @@ async fn build(
 ) -> Result<(Cell, Tasks), StartError> {
     let Opened { folder, log, snapshots, mut state_machine, found, repairs } = opened;
     let entrance = entrance_of(&folder, &log);
-    let (machine, inherited_index) = (state_machine.machine(), log.last_index());
+    let machine = state_machine.machine();
+    let inherited_index = log.last_index();
     if config.tuning.newest_version < LAPSE_VERSION && machine.read(State::delays_all_locks) {
         tracing::warn!(
             "--hold-version keeps this restored cell from delaying its locks; stop the old holders yourself"
@@ -241,7 +246,9 @@ async fn build(
         // The settings of a replica that replaces itself may name no member.
         addresses.add_seeds(found.values().map(|target| target.address.clone()).collect());
     }
-    let (reach, known, id) = (world.clone(), addresses.clone(), config.replica);
+    let reach = world.clone();
+    let known = addresses.clone();
+    let id = config.replica;
     log.use_copies(Box::new(move |entry| {
         Box::pin(repair::find_copy(reach.clone(), known.others(id), cell_id, entry))
     }));
@@ -269,7 +276,8 @@ async fn build(
         addresses,
         log: log.clone(),
     };
-    let (settings, raft_log) = (raft_config(&config)?, state_machine.attach(&log));
+    let settings = raft_config(&config)?;
+    let raft_log = state_machine.attach(&log);
     let raft = Raft::new(config.replica, Arc::new(settings), network.clone(), raft_log, state_machine).await;
     *machine.gauge.lock() = None;
     if machine.is_too_large.load(Ordering::Relaxed) {

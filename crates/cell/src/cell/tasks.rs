@@ -85,7 +85,8 @@ impl Tasks {
         spawn("spares", use_spares(replica(), reconfiguration()).boxed());
 
         spawn("the scrub", scrub(replica(), participation()).boxed());
-        let (machine, disk) = (Arc::clone(&cell.replica.machine), Arc::clone(&cell.replica.world.disk));
+        let machine = Arc::clone(&cell.replica.machine);
+        let disk = Arc::clone(&cell.replica.world.disk);
         spawn("scattered values", defragment(machine, disk).boxed());
         spawn("digests", compare_states(replica(), Arc::clone(&cell.digests)).boxed());
         spawn("a wrong state", stop_if_wrong(replica(), Arc::clone(&cell.digests)).boxed());

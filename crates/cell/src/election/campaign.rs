@@ -44,7 +44,8 @@ impl Elections {
         // because the other one may be unable to win.
         let mut may_give_way = true;
         loop {
-            let (began, view) = (Instant::now(), &self.vitals.view());
+            let began = Instant::now();
+            let view = &self.vitals.view();
             // It is random, so that rivals fall out of step.
             let round = rand::random_range(election_min..election_max) + policy::round_allowance(view);
             if may_give_way && self.supported.lock().is_some_and(|(_, at)| began - at < round) {

@@ -20,7 +20,8 @@ const HANDOVER_LIMIT: Duration = Duration::from_secs(2);
 impl Elections {
     /// Asks `successor`, a voter, to take over, and waits until it or another replica leads.
     pub(crate) async fn hand_over_to(&self, successor: ReplicaId) {
-        let (raft, view) = (&self.vitals.raft, self.vitals.view());
+        let raft = &self.vitals.raft;
+        let view = self.vitals.view();
         if timeout(HANDOVER_LIMIT + view.slack(), self.prepare(&view, successor)).await.is_err() {
             tracing::info!("the other voters' disks are slow: handing over leadership anyway");
         }

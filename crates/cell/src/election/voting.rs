@@ -45,7 +45,8 @@ impl Elections {
         rpc: &VoteRequest<TypeConfig>,
     ) -> Result<VoteResponse<TypeConfig>, Fatal<TypeConfig>> {
         let (vote, last_log_id) = self.position().await?;
-        let (candidate, view) = (rpc.vote.leader_id.node_id, self.vitals.view());
+        let candidate = rpc.vote.leader_id.node_id;
+        let view = self.vitals.view();
         let is_loyal =
             if view.role == Role::Leader { self.leads() } else { policy::is_loyal(&view, candidate) };
         let granted = rpc.vote >= vote && rpc.last_log_id >= last_log_id && !is_loyal;
@@ -77,7 +78,8 @@ impl Elections {
 
     /// Why this replica knows no leader, with the voters that it cannot reach or that refuse it.
     pub(crate) fn why_no_leader(&self) -> Option<String> {
-        let (network, stance) = (&self.vitals.network, self.verdict.lock().stance);
+        let network = &self.vitals.network;
+        let stance = self.verdict.lock().stance;
         let mut parts = vec![stance.leader(network.replica).err()?.to_string()];
         for (id, link) in network.links.to_voters() {
             if let Some(problem) = link.why_down() {

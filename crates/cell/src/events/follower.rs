@@ -286,7 +286,8 @@ impl Follower {
         self.hub.index.write().add(&interest, self.number, Arc::clone(&self.inbox));
         // Read the ring after updating the index: events that are not in the ring yet will be offered.
         let ring = self.hub.ring.lock();
-        let (end, kept) = (ring.end(), ring.place_after(interest.after.unwrap_or(0)));
+        let end = ring.end();
+        let kept = ring.place_after(interest.after.unwrap_or(0));
         drop(ring);
         let (begun, from) = match (interest.after, kept) {
             (None, _) => (Begun { revision: end.revision, gap: false }, end.place),
@@ -374,7 +375,9 @@ impl Follower {
     fn catch_up(&self, state: &mut State, place: u64, most: usize, told: &mut Told) {
         let place = self.skip(state, place);
         let ring = self.hub.ring.lock();
-        let (chunk, first, end) = (ring.from(place, SCAN), ring.first(), ring.end());
+        let chunk = ring.from(place, SCAN);
+        let first = ring.first();
+        let end = ring.end();
         drop(ring);
         match chunk {
             Some(batches) => state.take_from_ring(self.inbox.session, &batches, most, told),

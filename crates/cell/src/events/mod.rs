@@ -215,7 +215,8 @@ impl Hub {
     }
 
     async fn hand_out_batches(&self, batches: &[ring::Batch]) {
-        let (mut found, mut steps) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut steps = 0;
         for batch in batches {
             for (place, event) in batch.from(self.handed_out.load(Ordering::Relaxed)) {
                 found.extend(self.index.read().wanting(event).flat_map(BTreeMap::values).map(Arc::clone));

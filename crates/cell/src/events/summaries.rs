@@ -79,7 +79,8 @@ impl Summaries {
 
 /// The filter for those events of a block that are still kept.
 fn summarize(ring: &Mutex<Ring>, block: u64) -> Option<Box<[u64; WORDS]>> {
-    let (ring, end) = (ring.lock(), (block + 1) * BLOCK);
+    let ring = ring.lock();
+    let end = (block + 1) * BLOCK;
     let start = ring.first().max(block * BLOCK);
     let batches = ring.from(start, BLOCK as usize);
     drop(ring);

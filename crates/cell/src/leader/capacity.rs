@@ -71,8 +71,8 @@ fn memory_of_voters(replica: &Replica) -> Vec<Memory> {
 /// deletions, because the gaps that these leave in the heap may be too small for new values.
 fn wanted(voters: &[Memory], state: &State) -> Option<SetCapacity> {
     let voter = voters.iter().min_by_key(|memory| memory.capacity)?;
-    let (smallest, of_memory) =
-        (voter.capacity, |bytes| SetCapacity { bytes: Some(bytes), is_of_disk: false });
+    let smallest = voter.capacity;
+    let of_memory = |bytes| SetCapacity { bytes: Some(bytes), is_of_disk: false };
     if !voters.iter().any(|memory| memory.is_short) {
         return Some(voter.limit());
     }

@@ -44,7 +44,8 @@ pub(crate) async fn end_lock_delays(replica: Arc<Replica>) {
 }
 
 async fn watch_lock_delays(replica: &Replica, term: u64) {
-    let (mut last, mut logged) = (None, Vec::new());
+    let mut last = None;
+    let mut logged = Vec::new();
     loop {
         log_embargoes(&mut logged, replica.machine.read(notices));
         let (end_ms, said_ms) = replica.machine.read(|state| (state.next_lock_delay_ms(), state.time_ms()));

@@ -42,7 +42,8 @@ async fn is_itself_at(replica: &Replica, participation: &Participation, address:
 
 /// Lets a replica that starts with its data stand for election, unless it is a copy. Returns once it is known to be none.
 pub(super) async fn stand_aside_for_original(replica: &Replica, participation: &Participation) {
-    let (vitals, mut backoff) = (&replica.elections.vitals, Backoff::between(PROBE_INTERVAL, LONGEST_PAUSE));
+    let vitals = &replica.elections.vitals;
+    let mut backoff = Backoff::between(PROBE_INTERVAL, LONGEST_PAUSE);
     // No other process answers with this number.
     participation.set_attempt(rand::random::<u64>().max(1));
     while let Some(address) = agreed_address(replica).await {

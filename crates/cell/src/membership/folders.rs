@@ -33,7 +33,8 @@ pub(super) fn record_missing_folders(replica: &Replica, view: &View) {
 pub(super) async fn begin_life(replica: &Arc<Replica>, reply: ReadmitReply) {
     // A repair that has led here has counted itself.
     let is_repair = reply.had_folder && replica.folder.id() == 0 && replica.repairs.lock().count == 0;
-    let (mut backoff, mut reminder) = (Backoff::default(), Reminder::default());
+    let mut backoff = Backoff::default();
+    let mut reminder = Reminder::default();
     loop {
         let owner = Arc::clone(replica);
         let store = move || {

@@ -76,7 +76,8 @@ async fn existing_cell(config: &CellConfig, world: &World) -> Result<Option<u64>
 }
 
 async fn stored(config: &CellConfig, world: &World) -> Result<Option<Owner>, StartError> {
-    let (shared, path) = (Arc::clone(&world.disk), config.data.clone());
+    let shared = Arc::clone(&world.disk);
+    let path = config.data.clone();
     let read = disk::run(&world.disk, move || Ok(DataFolder::owner_of(&*shared, &path)));
     let found = read.await.map_err(|error| StartError::Engine(error.to_string()))?;
     Ok(found?)
@@ -90,7 +91,8 @@ async fn learn(config: &CellConfig, world: &World, joins: bool) -> Result<u64, S
     let others = config.members.iter().filter(|(id, _)| *id != config.replica);
     let addresses: Vec<&String> =
         others.map(|(_, member)| &member.peer_address).chain(&config.join).collect();
-    let (began, mut backoff) = (Instant::now(), Backoff::default());
+    let began = Instant::now();
+    let mut backoff = Backoff::default();
     loop {
         let mut wrong = Vec::new();
         for address in &addresses {

@@ -123,7 +123,8 @@ async fn establish(replica: &Replica, participation: &Participation) -> bool {
     if others.is_empty() {
         return is_alone(replica, participation).await;
     }
-    let (mut backoff, mut reminder) = (Backoff::default(), Reminder::default());
+    let mut backoff = Backoff::default();
+    let mut reminder = Reminder::default();
     loop {
         // A leader let it in before it was started again.
         if participation.has_taken_part(&replica.raft) {
@@ -310,7 +311,8 @@ async fn ask_members(
     participation: &Participation,
     phase: Phase,
 ) -> Result<ReadmitReply, Refused> {
-    let (mut backoff, mut reminder) = (Backoff::default(), Reminder::later());
+    let mut backoff = Backoff::default();
+    let mut reminder = Reminder::later();
     loop {
         let mut answers = Vec::new();
         for address in replica.network.addresses.others(replica.id()) {

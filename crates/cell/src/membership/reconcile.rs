@@ -58,7 +58,8 @@ async fn follow_members(replica: &Arc<Replica>, participation: &Participation) {
         if since.elapsed() >= LONELY && participation.is_admitted() {
             lonely_since = Some(Instant::now());
             if is_removed(replica, participation).await {
-                let (id, name) = (replica.id(), &replica.config.cell);
+                let id = replica.id();
+                let name = &replica.config.cell;
                 return replica
                     .end_as_removed(format!("replica {id} was removed from the cell {name} permanently"));
             }

@@ -239,7 +239,8 @@ impl Reconfiguration {
         let _turn = self.begin().await?;
         let membership = self.membership()?;
         let leaving = membership.nodes().filter(|(_, member)| member.is_leaving()).map(|(id, _)| *id);
-        let (leaving, away): (Ids, _) = (leaving.collect(), self.machine.view().away);
+        let leaving: Ids = leaving.collect();
+        let away = self.machine.view().away;
         if !away.is_empty() {
             tracing::info!(?away, "resuming the readmission of members that an earlier leader began");
             let again = ChangeMembers::AddNodes((*away).clone());
@@ -530,7 +531,8 @@ impl Reconfiguration {
         retain: bool,
         deadline: Instant,
     ) -> Result<ClientWriteResponse<TypeConfig>, ChangeError> {
-        let (raft, began) = (self.raft.clone(), Instant::now());
+        let raft = self.raft.clone();
+        let began = Instant::now();
         let changing = tokio::spawn(async move { raft.change_membership(change, retain).await });
         match timeout_at(deadline, changing).await {
             Ok(Ok(changed)) => settled(changed),

@@ -24,8 +24,10 @@ pub(crate) async fn change_members(
     change: Change,
     deadline: Instant,
 ) -> Result<(), ChangeError> {
-    let (asked, mut backoff) = (Instant::now(), Backoff::default());
-    let (mut begun, mut leader_known) = (false, asked);
+    let asked = Instant::now();
+    let mut backoff = Backoff::default();
+    let mut begun = false;
+    let mut leader_known = asked;
     while Instant::now() < deadline && leader_known.elapsed() < LEADERLESS {
         let has_leader = replica.leadership.borrow().leader.is_some();
         let tried = timeout_at(deadline, try_change(replica, reconfiguration, &change, deadline)).await;

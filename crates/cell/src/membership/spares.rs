@@ -25,7 +25,8 @@ pub(crate) const REPLACE_AFTER: Duration = Duration::from_secs(600);
 
 /// Runs for as long as it is polled.
 pub(crate) async fn use_spares(replica: Arc<Replica>, reconfiguration: Arc<Reconfiguration>) {
-    let (replica, reconfiguration) = (&*replica, &*reconfiguration);
+    let replica = &*replica;
+    let reconfiguration = &*reconfiguration;
     let deciding = async {
         let mut absences = Absences::default();
         loop {

@@ -23,7 +23,8 @@ const CONGESTION_LIMIT: Duration = Duration::from_secs(1);
 impl PeerService {
     pub(super) fn answer_entries(&self, messages: Streaming<PeerMessage>) -> Replies<PeerMessage> {
         let open = self.elections.vitals.open_stream();
-        let (service, stream) = (self.clone(), Some(open.id));
+        let service = self.clone();
+        let stream = Some(open.id);
         let (refuse, refusal) = mpsc::channel(1);
         // A message that is refused ends the stream, and the leader begins another one.
         let requests = at_pace_of_disk(messages, self.network.log.clone()).scan((), move |(), message| {

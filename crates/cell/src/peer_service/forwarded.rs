@@ -77,7 +77,8 @@ pub(super) fn answer_forwarded(
     // answered.
     let (answers, mut answered) = mpsc::unbounded_channel();
     tokio::spawn(submit_all(leader, requests, answers));
-    let (mut gathered, mut waiting) = (Vec::new(), VecDeque::new());
+    let mut gathered = Vec::new();
+    let mut waiting = VecDeque::new();
     futures_util::stream::poll_fn(move |cx| {
         if waiting.is_empty() {
             ready!(answered.poll_recv_many(cx, &mut gathered, 1_024));
@@ -89,7 +90,8 @@ pub(super) fn answer_forwarded(
 
 /// A message with the first waiting answer, and as many of the following ones as fit.
 fn next_reply(waiting: &mut VecDeque<Answer>) -> ForwardReply {
-    let (mut reply, mut bytes) = (ForwardReply::default(), 0);
+    let mut reply = ForwardReply::default();
+    let mut bytes = 0;
     while let Some(answer) = waiting.pop_front_if(|answer| {
         let is_first = bytes == 0;
         bytes += answer.bytes();
@@ -135,7 +137,8 @@ async fn submit_all(
 }
 
 fn submit_batch(intake: &Intake, batch: ForwardedBatch, answers: mpsc::UnboundedSender<Answer>) {
-    let (id, in_parts) = (batch.id, batch.in_parts);
+    let id = batch.id;
+    let in_parts = batch.in_parts;
     if let Err(error) = check_requests(batch.count as usize, &batch.requests) {
         // It must not get into the log, where it would stop every replica.
         tracing::error!(%error, "a follower forwarded requests that cannot be decoded: they are not proposed");
@@ -171,7 +174,8 @@ fn failed(id: u64, error: &ProposeError) -> ForwardedOutcomes {
 }
 
 fn in_bounded_parts(id: u64, list: &[Response]) -> Vec<ForwardedOutcomes> {
-    let (mut parts, mut rest) = (Vec::new(), list);
+    let mut parts = Vec::new();
+    let mut rest = list;
     loop {
         let most = if planted::is(Bug::OutcomesUnbounded) { usize::MAX } else { OUTCOMES_PER_PART };
         let (part, following) = rest.split_at(rest.len().min(most));

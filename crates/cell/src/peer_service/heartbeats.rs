@@ -39,7 +39,8 @@ impl PeerHeartbeats for PeerService {
         request: Request<Streaming<PeerMessage>>,
     ) -> Result<Response<Self::BeatStream>, Status> {
         let open = self.elections.vitals.open_stream();
-        let (service, stream) = (Arc::new(self.clone()), Some(open.id));
+        let service = Arc::new(self.clone());
+        let stream = Some(open.id);
         // The peer port waits for its streams when it stops.
         let answers = request.into_inner().take_until(self.stopped()).and_then(move |message| {
             let service = Arc::clone(&service);

@@ -172,7 +172,8 @@ impl PeerService {
         self.check_receiver(message.cell_id, message.to)?;
         let rpc: AppendEntriesRequest<TypeConfig> = Body::from_body(&message.body)?;
         self.participation.check_leader(&rpc.vote)?;
-        let (log, ids) = (&self.network.log, rpc.entries.iter().map(|entry| entry.log_id));
+        let log = &self.network.log;
+        let ids = rpc.entries.iter().map(|entry| entry.log_id);
         // An earlier leader may well have entries that were replaced.
         if let Some(committed) = log.contradicted_by(rpc.prev_log_id.into_iter().chain(ids))
             && log.vote().is_none_or(|own| rpc.vote.leader_id >= own.leader_id)
@@ -270,7 +271,8 @@ impl PeerApi for PeerService {
 
     async fn pre_vote(&self, request: Request<PeerMessage>) -> Result<Response<PeerMessage>, Status> {
         let message = request.into_inner();
-        let (rpc, cell_id) = (self.hear_candidate(&message)?, self.network.cell_id);
+        let rpc = self.hear_candidate(&message)?;
+        let cell_id = self.network.cell_id;
         if message.hand_over {
             let not_yet = !self.is_ready_to_vote(&rpc.vote).await?;
             return Ok(Response::new(PeerMessage { cell_id, not_yet, ..PeerMessage::default() }));
@@ -299,7 +301,8 @@ impl PeerApi for PeerService {
         let request = request.into_inner();
         self.check_receiver(request.cell_id, request.to)?;
         self.participation.check_following()?;
-        let (meta, snapshots) = (Body::from_body(&request.meta)?, self.network.snapshots.clone());
+        let meta = Body::from_body(&request.meta)?;
+        let snapshots = self.network.snapshots.clone();
         let resume = move || Ok(snapshots.receive(meta, request.length, request.checksum)?.offset());
         let offset = self.store(resume).await?;
         Ok(Response::new(SnapshotOffsetReply { offset }))
@@ -332,13 +335,15 @@ impl PeerApi for PeerService {
     async fn readmit(&self, request: Request<ReadmitRequest>) -> Result<Response<ReadmitReply>, Status> {
         let request = request.into_inner();
         self.check_cell(request.cell_id)?;
-        let (replica, phase) = (request.replica, request.phase());
+        let replica = request.replica;
+        let phase = request.phase();
         if replica == self.network.replica || replica == 0 {
             return Err(Status::invalid_argument(format!(
                 "replica {replica} is not a valid peer of this replica"
             )));
         }
-        let (cell, reconfiguration) = (&self.network.links.local.config.cell, &self.reconfiguration);
+        let cell = &self.network.links.local.config.cell;
+        let reconfiguration = &self.reconfiguration;
         reconfiguration.check_leads().await.map_err(refusal)?;
         // The replica is asked now, and again when it is the turn of this request.
         let address = reconfiguration.address_of(replica)?;
@@ -364,7 +369,8 @@ impl PeerApi for PeerService {
         &self,
         request: Request<IntroduceRequest>,
     ) -> Result<Response<IntroduceReply>, Status> {
-        let (caller, cell) = (request.remote_addr(), &self.network.links.local.config.cell);
+        let caller = request.remote_addr();
+        let cell = &self.network.links.local.config.cell;
         let request = request.into_inner();
         if request.cell != *cell {
             let message = format!("this replica belongs to the cell {cell}, not to {}", request.cell);
@@ -376,7 +382,8 @@ impl PeerApi for PeerService {
         if request.cell_id != 0 {
             self.check_cell(request.cell_id)?;
         }
-        let (participation, reconfiguration) = (&self.participation, &self.reconfiguration);
+        let participation = &self.participation;
+        let reconfiguration = &self.reconfiguration;
         if request.new && request.replica != self.network.replica {
             participation.note_question(request.replica);
         }
@@ -443,7 +450,8 @@ impl PeerApi for PeerService {
         self.check_receiver(request.cell_id, request.to)?;
         self.participation.check_voting()?;
         // Only leaders of earlier releases ask.
-        let (view, was_slow) = (self.elections.vitals.view(), self.elections.verdict.lock().slow_sync);
+        let view = self.elections.vitals.view();
+        let was_slow = self.elections.verdict.lock().slow_sync;
         let ailment =
             view.ailment().map(|it| it.to_string()).or(was_slow.map(|_| "the disk was slow".to_owned()));
         let sync_us = Some(view.disk.sync.as_micros() as u64);
@@ -458,10 +466,12 @@ impl PeerService {
         first: SnapshotChunk,
         chunks: &mut Streaming<SnapshotChunk>,
     ) -> Result<(SnapshotFile, Option<Preloaded>), Status> {
-        let (meta, snapshots) = (Body::from_body(&first.meta)?, self.network.snapshots.clone());
+        let meta = Body::from_body(&first.meta)?;
+        let snapshots = self.network.snapshots.clone();
         let mut receiving = self.store(move || snapshots.receive(meta, first.length, first.checksum)).await?;
         let Local { machine, world, config, .. } = &*self.network.links.local;
-        let (machine, disk) = (Arc::clone(machine), Arc::clone(&world.disk));
+        let machine = Arc::clone(machine);
+        let disk = Arc::clone(&world.disk);
         let preload = Preload::begin(&mut receiving, machine, disk, config.tuning.newest_version);
         let mut next = Some(first);
         while let Some(SnapshotChunk { offset, data, .. }) = next {

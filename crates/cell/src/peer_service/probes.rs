@@ -35,7 +35,8 @@ impl PeerService {
         if let Ok(link) = links.to(request.replica) {
             link.note_probe(&request.peer_address, caller.map(|caller| caller.ip()));
         }
-        let (view, slow_sync) = (self.elections.vitals.view(), self.elections.verdict.lock().slow_sync);
+        let view = self.elections.vitals.view();
+        let slow_sync = self.elections.verdict.lock().slow_sync;
         let asker = view.peer(request.replica);
         let offer = view.offer(asker, slow_sync);
         let fit_voters = view.voters().filter(|peer| peer.carries_entries() && peer.condition.fit_to_commit);

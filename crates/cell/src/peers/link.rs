@@ -149,8 +149,10 @@ impl Link {
     /// What this link knows about the member.
     pub(crate) fn measure(&self, now: Instant) -> Peer {
         let (condition, probed) = self.condition.lock().clone();
-        let (state, round_trips) = (self.state.borrow(), self.round_trips.lock());
-        let (allowance, stalls) = (round_trips.allowance(&self.local.config.tuning), round_trips.stalls());
+        let state = self.state.borrow();
+        let round_trips = self.round_trips.lock();
+        let allowance = round_trips.allowance(&self.local.config.tuning);
+        let stalls = round_trips.stalls();
         let down = state.up.as_ref().err();
         Peer {
             id: self.member,

@@ -49,7 +49,8 @@ impl Links {
 
     /// The least time in which this replica can hear from a majority. `None` if it is one alone, or too few links are up.
     pub(crate) fn fastest_majority(&self) -> Option<Duration> {
-        let (voters, links) = (self.voters.lock(), self.links.lock());
+        let voters = self.voters.lock();
+        let links = self.links.lock();
         let up = voters.iter().filter_map(|id| links.get(id)).filter(|link| link.is_up());
         let mut round_trips: Vec<Duration> = up.filter_map(|link| link.fastest_round_trip()).collect();
         round_trips.sort_unstable();

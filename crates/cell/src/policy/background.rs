@@ -25,13 +25,14 @@ struct Budget {
 
 impl Budget {
     fn of(view: &View) -> Budget {
-        let (Budget { limit, slack, keep }, share) =
-            (Budget::on_any_disk(view), share_of(view, NEW_LOG_SHARE));
+        let Budget { limit, slack, keep } = Budget::on_any_disk(view);
+        let share = share_of(view, NEW_LOG_SHARE);
         Budget { limit: limit.min(share), slack: slack.min(share / 2), keep }
     }
 
     fn on_any_disk(view: &View) -> Budget {
-        let (tuning, bytes) = (&view.tuning, view.state.snapshot_bytes);
+        let tuning = &view.tuning;
+        let bytes = view.state.snapshot_bytes;
         if bytes < LARGE_BYTES {
             return Budget { limit: tuning.snapshot_log_bytes.max(bytes), slack: 0, keep: 0 };
         }
@@ -64,7 +65,8 @@ impl Background {
             return;
         }
         self.decided_at = view.now;
-        let (budget, View { log, state, .. }) = (Budget::of(view), view);
+        let budget = Budget::of(view);
+        let View { log, state, .. } = view;
         let peak_bytes = self.peak_bytes.unwrap_or(state.snapshot_bytes).max(state.bytes);
         let has_shrunk = peak_bytes >= 3 * state.bytes + LARGE_BYTES && !state.is_swept;
         let frees_log = is_cramped(view) && log.bytes_since_snapshot > state.bytes / 2;

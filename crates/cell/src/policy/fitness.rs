@@ -135,7 +135,8 @@ pub(super) fn syncs_much_faster(peer: Option<&Peer>, sync: Duration) -> bool {
 /// This replica's own side.
 impl View {
     pub(crate) fn ailment(&self) -> Option<Ailment> {
-        let (wait, slow_disk) = (self.disk.wait, self.tuning.slow_disk);
+        let wait = self.disk.wait;
+        let slow_disk = self.tuning.slow_disk;
         match self.disk.shortage {
             Some((free, needed)) => Some(Ailment::FullDisk { free, needed }),
             // A disk may hang outside of a sync.

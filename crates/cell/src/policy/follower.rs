@@ -89,7 +89,9 @@ impl Follower {
         has_stalled: bool,
         actions: &mut Vec<Action>,
     ) -> (Stance, Duration) {
-        let (now, tuning, contact) = (view.now, &view.tuning, Contact::of(view));
+        let now = view.now;
+        let tuning = &view.tuning;
+        let contact = Contact::of(view);
         // The heartbeats may be waiting in the socket. This holds once for each silence, so a replica that keeps
         // stalling still stands.
         self.grace.take_if(|(silence, _)| *silence != contact.heard);

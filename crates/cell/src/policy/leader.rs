@@ -188,7 +188,8 @@ impl Round<'_> {
     pub(super) fn better_voter(&mut self) -> Option<(ReplicaId, Motive)> {
         let mut passed = Vec::new();
         for voter @ Voter { peer, .. } in &self.voters {
-            let (concern, motive) = (Concern::Better(peer.id), self.motive(voter));
+            let concern = Concern::Better(peer.id);
+            let motive = self.motive(voter);
             if !peer.is_up() {
                 self.damper.set(concern, Duration::ZERO);
             }
@@ -211,7 +212,8 @@ impl Round<'_> {
             ARBITER_PRIORITY => return None,
             _ => PRIORITY_MARGIN,
         };
-        let (ours, theirs) = (view.of_majority(Peer::commit_cost)?, peer.majority_cost()?);
+        let ours = view.of_majority(Peer::commit_cost)?;
+        let theirs = peer.majority_cost()?;
         let is_better =
             is_much_nearer(view, peer, ours.saturating_sub(margin)) && !planted::is(Bug::LossyLeaderStays);
         is_better.then_some(Motive::Links { ours, theirs })

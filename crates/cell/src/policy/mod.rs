@@ -66,7 +66,8 @@ pub(crate) struct Policy {
 impl Policy {
     /// Call this whenever something has changed, and at [`Policy::due_at`] at the latest.
     pub(crate) fn decide(&mut self, view: &View) -> (Verdict, Vec<Action>) {
-        let (now, heartbeat) = (view.now, view.tuning.heartbeat);
+        let now = view.now;
+        let heartbeat = view.tuning.heartbeat;
         // A decision that comes late adds no more evidence than one that is on time.
         self.damper.ran = now.min(self.due_at + heartbeat) - std::mem::replace(&mut self.decided_at, now);
         self.note_ailment(view);

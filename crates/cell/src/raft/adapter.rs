@@ -118,7 +118,8 @@ impl StateMachineAdapter {
         following: u64,
         piece: &mut VecDeque<EntryOf<TypeConfig>>,
     ) -> io::Result<()> {
-        let (log_id, read) = (entry.log_id, piece.pop_front());
+        let log_id = entry.log_id;
+        let read = piece.pop_front();
         let is_missing = matches!(&entry.payload, EntryPayload::Normal(batch) if batch.0.is_empty());
         let Some(log) = self.log.as_mut().filter(|_| is_missing) else { return Ok(()) };
         if read.is_none() {
@@ -233,7 +234,8 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         while let Some(entry) = entries.next().await {
             let mut entry = entry?;
             self.complete(&mut entry.0, entries.size_hint().0 as u64, &mut piece).await?;
-            let (index, is_awaited) = (entry.0.log_id.index, entry.1.is_some());
+            let index = entry.0.log_id.index;
+            let is_awaited = entry.1.is_some();
             if planted::is(Bug::EventBeforeChange) {
                 self.tell_early(&entry.0).await;
             }
@@ -260,13 +262,16 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         meta: &SnapshotMetaOf<TypeConfig>,
         snapshot: SnapshotFile,
     ) -> Result<(), io::Error> {
-        let (snapshots, newest_version) = (self.snapshots.clone(), self.newest_version);
+        let snapshots = self.snapshots.clone();
+        let newest_version = self.newest_version;
         if snapshot.meta().last_log_id != meta.last_log_id {
             let message = format!("snapshot {:?} is not the one announced", snapshot.meta().last_log_id);
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
-        let (machine, length) = (self.machine(), snapshot.length());
-        let (index, began) = (meta.last_log_id.map_or(0, |log_id| log_id.index), Instant::now());
+        let machine = self.machine();
+        let length = snapshot.length();
+        let index = meta.last_log_id.map_or(0, |log_id| log_id.index);
+        let began = Instant::now();
         tracing::info!(index, bytes = length, "installing a snapshot from the leader");
         machine.pressure.count_applied(length);
         let applied = disk::run(&self.disk, move || {

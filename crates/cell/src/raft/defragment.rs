@@ -42,7 +42,8 @@ impl Defragmenter {
         machine: &StateMachine,
         disk: &Arc<dyn Disk>,
     ) -> io::Result<()> {
-        let ((limit, resident), bytes) = (machine.pressure.reported(), machine.read(State::memory_bytes));
+        let (limit, resident) = machine.pressure.reported();
+        let bytes = machine.read(State::memory_bytes);
         self.largest_bytes = self.largest_bytes.max(bytes);
         // Deletions free more than the size of their entries.
         let changed = machine.pressure.applied_bytes() - self.applied_bytes + (self.largest_bytes - bytes);
@@ -50,7 +51,8 @@ impl Defragmenter {
         if !is_due || !machine.pressure.is_tight() || machine.scans.is_under_way() {
             return Ok(());
         }
-        let (began, applied_before) = (Instant::now(), machine.pressure.applied_bytes());
+        let began = Instant::now();
+        let applied_before = machine.pressure.applied_bytes();
         machine.pressure.set_moving(true);
         let passed = pass(machine, disk, (limit / ROUND_DIVISOR) as usize).await;
         machine.pressure.set_moving(false);
@@ -65,7 +67,8 @@ impl Defragmenter {
 
 /// Returns how many bytes it has moved, or `None` if a snapshot has begun, whose view would keep the old blocks.
 async fn pass(machine: &StateMachine, disk: &Arc<dyn Disk>, round_bytes: usize) -> io::Result<Option<u64>> {
-    let (mut next, mut moved) = (Some(0), 0);
+    let mut next = Some(0);
+    let mut moved = 0;
     while let Some(from) = next {
         let view = machine.view().state;
         let (values, end) = disk::run(disk, move || Ok(view.scattered_values(from, round_bytes))).await?;

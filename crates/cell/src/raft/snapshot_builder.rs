@@ -30,7 +30,9 @@ pub(crate) async fn run_paced<R: Send + 'static>(
     work: impl FnOnce(&dyn Fn(u64) -> io::Result<bool>) -> io::Result<R> + Send + 'static,
 ) -> io::Result<R> {
     let _scanning = machine.scans.begin();
-    let (machine, before, blocks) = (Arc::clone(machine), machine.pressure.applied_bytes(), disk.blocks());
+    let machine = Arc::clone(machine);
+    let before = machine.pressure.applied_bytes();
+    let blocks = disk.blocks();
     let (caller, _waiting) = oneshot::channel::<()>();
     let may_pause = move |done: u64| match caller.is_closed() {
         true => Err(io::Error::other("the work was cancelled")),
@@ -101,7 +103,8 @@ impl SnapshotBuilder {
     }
 
     async fn write(&self, view: AppliedState) -> io::Result<SnapshotFile> {
-        let (snapshots, mut pace) = (self.snapshots.clone(), self.machine.pressure.begin_snapshot());
+        let snapshots = self.snapshots.clone();
+        let mut pace = self.machine.pressure.begin_snapshot();
         let meta =
             SnapshotMetaOf::<TypeConfig> { last_log_id: view.last, last_membership: view.membership.clone() };
         run_paced(&self.machine, &self.disk, move |may_pause| {

@@ -141,7 +141,9 @@ fn write_gone(removed: &Removed, away: &ReadmittedMembers, body: &mut impl Write
 
 /// Reads to the end of the body. This is also the only way to learn that the end of the file is intact.
 fn read_gone(body: &mut impl Read) -> io::Result<(Removed, ReadmittedMembers)> {
-    let (mut removed, mut away, mut magic) = (Removed::new(), ReadmittedMembers::new(), [0; 8]);
+    let mut removed = Removed::new();
+    let mut away = ReadmittedMembers::new();
+    let mut magic = [0; 8];
     while body.read(&mut magic[..1])? != 0 {
         body.read_exact(&mut magic[1..])?;
         match &magic {
@@ -154,7 +156,8 @@ fn read_gone(body: &mut impl Read) -> io::Result<(Removed, ReadmittedMembers)> {
 }
 
 fn read_removed(body: &mut impl Read) -> io::Result<Removed> {
-    let (mut removed, mut id) = (Removed::new(), [0; 8]);
+    let mut removed = Removed::new();
+    let mut id = [0; 8];
     for _ in 0..read_u32(body, MAX_REMOVED)? {
         body.read_exact(&mut id)?;
         removed.insert(ReplicaId::from_le_bytes(id));

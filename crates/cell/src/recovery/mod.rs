@@ -134,7 +134,8 @@ impl Survivor {
     /// # Errors
     /// As [`Survivor::open`].
     pub async fn open_of_cell(path: &Path, cell: Option<String>) -> Result<Survivor, RecoveryError> {
-        let (disk, path) = (Arc::new(RealDisk), path.to_owned());
+        let disk = Arc::new(RealDisk);
+        let path = path.to_owned();
         let open = move || {
             let mut folder = match (DataFolder::owner_of(&RealDisk, &path), cell) {
                 (Err(FolderError::Damaged { .. }), Some(cell)) => {

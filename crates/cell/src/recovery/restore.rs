@@ -77,7 +77,8 @@ async fn fill(
 ) -> Result<(Owner, State), RecoveryError> {
     let Restored { cell, replica, member } = into;
     let (header, state) = backup.into_parts();
-    let (path, name) = (path.to_owned(), cell.clone());
+    let path = path.to_owned();
+    let name = cell.clone();
     let prepare = move || {
         let folder = EmptyFolder::open(Arc::new(RealDisk), &path)?;
         let state = begin_history(state, &name, lock_delay)?;

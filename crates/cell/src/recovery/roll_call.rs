@@ -100,7 +100,8 @@ pub async fn roll_call_with_backups(
 
 async fn decide(config: &CellConfig, transport: &Arc<dyn Transport>) -> RollCall {
     let others: Vec<_> = config.members.iter().filter(|(id, _)| *id != config.replica).collect();
-    let (mut backoff, mut reminder) = (Backoff::default(), Reminder::default());
+    let mut backoff = Backoff::default();
+    let mut reminder = Reminder::default();
     loop {
         let asked = others.iter().map(|(id, member)| ask(config, transport, *id, &member.peer_address));
         let mut ends = Vec::new();

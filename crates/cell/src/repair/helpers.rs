@@ -65,7 +65,8 @@ impl<'a> Helpers<'a> {
             let holdings = connection.ask(Question::Holdings, UNLINKED_LIMIT).await.ok()?;
             Some(Helper { connection, holdings })
         };
-        let (addresses, mut asked) = (self.addresses.lock().clone(), Vec::new());
+        let addresses = self.addresses.lock().clone();
+        let mut asked = Vec::new();
         for address in &addresses {
             asked.push(ask(address));
         }
@@ -77,7 +78,8 @@ impl<'a> Helpers<'a> {
         let CellConfig { cell, replica, .. } = self.config;
         let request =
             IntroduceRequest { cell: cell.clone(), cell_id, replica: *replica, ..Default::default() };
-        let (addresses, mut asked) = (self.addresses.lock().clone(), Vec::new());
+        let addresses = self.addresses.lock().clone();
+        let mut asked = Vec::new();
         for address in &addresses {
             asked.push(introduce(&self.world.transport, address, request.clone(), UNLINKED_LIMIT));
         }
@@ -158,7 +160,8 @@ impl Helper {
         disk: &Arc<dyn Disk>,
         into: &SnapshotStore,
     ) -> io::Result<()> {
-        let (Offer { meta, length, checksum }, store) = (offer, into.clone());
+        let Offer { meta, length, checksum } = offer;
+        let store = into.clone();
         let mut receiving = disk::run(disk, move || store.receive(meta, length, checksum)).await?;
         while receiving.offset() < length {
             let piece: Bytes = self.ask(Question::Snapshot { checksum, offset: receiving.offset() }).await?;

@@ -96,7 +96,8 @@ pub(crate) async fn give_up_data(
         _ => Entrance::Replacing,
     };
     let owner = Owner { cell: config.cell.clone(), cell_id: leader.cell_id, replica: config.replica };
-    let (shared, path) = (Arc::clone(&world.disk), config.data.clone());
+    let shared = Arc::clone(&world.disk);
+    let path = config.data.clone();
     let set_aside = move || Ok(DataFolder::set_aside(&*shared, &path, &owner, entrance));
     let old = match disk::run(&world.disk, set_aside).await.map_err(engine)?? {
         Some(aside) => format!("you may delete the old files in {aside}"),
@@ -106,13 +107,16 @@ pub(crate) async fn give_up_data(
 }
 
 async fn count(config: &CellConfig, world: &World, repair: String) -> Result<(), StartError> {
-    let (shared, path, now_ms) = (Arc::clone(&world.disk), config.data.clone(), world.clock.now_ms());
+    let shared = Arc::clone(&world.disk);
+    let path = config.data.clone();
+    let now_ms = world.clock.now_ms();
     let add = move || Ok(Repairs::of(&*shared, &path).add(&*shared, &path, now_ms, repair));
     disk::run(&world.disk, add).await.map(drop).map_err(engine)
 }
 
 async fn has_identity(config: &CellConfig, world: &World) -> bool {
-    let (shared, path) = (Arc::clone(&world.disk), config.data.clone());
+    let shared = Arc::clone(&world.disk);
+    let path = config.data.clone();
     matches!(disk::run(&world.disk, move || Ok(DataFolder::owner_of(&*shared, &path))).await, Ok(Ok(Some(_))))
 }
 
@@ -138,7 +142,9 @@ async fn find_cure(
     helpers: &Helpers<'_>,
 ) -> Option<Cure> {
     let cell_id = remains.map_or(0, |remains| remains.source.cell_id);
-    let (mut waited, mut led_since, mut reminder) = (Duration::ZERO, None, Reminder::default());
+    let mut waited = Duration::ZERO;
+    let mut led_since = None;
+    let mut reminder = Reminder::default();
     loop {
         let obstacle = match remains {
             Some(remains) => match remains.rebuild(world, &helpers.survey(cell_id).await).await {
@@ -187,7 +193,8 @@ pub(crate) async fn wait_until_data_fits(
     complain();
     let (_folder, remains, helpers) = salvage(config, world).await?;
     let wait = async {
-        let (mut reminder, mut fits_from) = (Reminder::later(), None);
+        let mut reminder = Reminder::later();
+        let mut fits_from = None;
         while gauge().hard_limit <= limit {
             let all = helpers.survey(remains.source.cell_id).await;
             let running = all.iter().filter_map(|helper| Some((helper, helper.holdings.state?)));
@@ -222,7 +229,8 @@ async fn salvage<'a>(
     config: &'a CellConfig,
     world: &'a World,
 ) -> Result<(DataFolder, Remains, Helpers<'a>), StartError> {
-    let (shared, path) = (Arc::clone(&world.disk), config.data.clone());
+    let shared = Arc::clone(&world.disk);
+    let path = config.data.clone();
     let read = move || -> Result<_, StartError> {
         let owner = DataFolder::owner_of(&*shared, &path)?;
         let owner = owner.ok_or_else(|| StartError::NotBootstrapped(path.display().to_string()))?;

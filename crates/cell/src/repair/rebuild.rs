@@ -38,7 +38,8 @@ impl Remains {
     /// Blocks.
     pub(crate) fn of(folder: &DataFolder, disk: Arc<dyn disk::Disk>) -> io::Result<Remains> {
         let (log, snapshots, snapshot_had) = folder.salvage()?;
-        let (log, cell_id) = (Arc::new(log), folder.identity().cell_id);
+        let log = Arc::new(log);
+        let cell_id = folder.identity().cell_id;
         let source = Source { cell_id, disk, holder: Holder::Damaged(Arc::clone(&log)), snapshots };
         Ok(Remains { source, log, snapshot_had })
     }
@@ -75,7 +76,8 @@ impl Remains {
     /// The part of `log` that has to follow the snapshot.
     fn after_snapshot(&self, log: &Run) -> Result<Run, Obstacle> {
         let at = |index| log.iter().find_map(|span| span.id_at(index));
-        let (snapshot, first) = (self.snapshot(), log.first().map_or(0, |span| span.first));
+        let snapshot = self.snapshot();
+        let first = log.first().map_or(0, |span| span.first);
         let next = snapshot.map_or(0, |last| last.index + 1);
         if let Some((index, term)) = self.snapshot_had
             && index >= next
@@ -93,8 +95,10 @@ impl Remains {
     }
 
     async fn rewrite(&self, log: &Run, helpers: &[Helper]) -> Result<(), Obstacle> {
-        let (spans, disk) = (self.after_snapshot(log)?, &self.source.disk);
-        let (salvage, purged) = (Arc::clone(&self.log), self.snapshot());
+        let spans = self.after_snapshot(log)?;
+        let disk = &self.source.disk;
+        let salvage = Arc::clone(&self.log);
+        let purged = self.snapshot();
         let mut rewrite = disk::run(disk, move || salvage.rewrite(purged)).await?;
         for mut span in spans {
             while span.first <= span.last {
@@ -109,8 +113,8 @@ impl Remains {
 
     /// The first entries of a span, from whoever has them.
     async fn entries(&self, span: Span, helpers: &[Helper]) -> Option<Vec<Entry>> {
-        let (mut entries, mut helpers) =
-            (self.source.entries(span).await.unwrap_or_default(), helpers.iter());
+        let mut entries = self.source.entries(span).await.unwrap_or_default();
+        let mut helpers = helpers.iter();
         while entries.is_empty() {
             entries = helpers.next()?.ask(Question::Entries(span)).await.unwrap_or_default();
             entries.truncate(leading(&entries, span));

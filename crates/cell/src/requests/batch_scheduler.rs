@@ -51,7 +51,8 @@ pub(crate) struct BatchScheduler {
 impl BatchScheduler {
     /// Allows at most `max_entries` under way at once.
     pub(crate) fn new(max_entries: usize) -> Self {
-        let (newest_sent, last_round) = (Instant::now(), Duration::ZERO);
+        let newest_sent = Instant::now();
+        let last_round = Duration::ZERO;
         Self {
             max_entries,
             newest: 0,

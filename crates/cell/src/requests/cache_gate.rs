@@ -137,7 +137,8 @@ impl CacheGate {
         let leads = self.leader().is_some();
         match &mut self.term {
             Some(term) if leads => {
-                let (due, has_room) = (term.next_due(), !term.sessions.has_messages());
+                let due = term.next_due();
+                let has_room = !term.sessions.has_messages();
                 tokio::select! {
                     Some(messages) = self.incoming.next_batch(), if has_room => term.accept(messages),
                     Some(renewed) = OptionFuture::from(term.renewing.as_mut()) => term.grant(renewed, &self.machine),
@@ -304,7 +305,8 @@ impl Term {
         self.next_renewal = asked + RENEWAL_WINDOW;
         let renewals = self.sessions.take_renewals();
         let sessions_alive = renewals.iter().map(|(session, _)| *session).collect();
-        let ((done, confirmed), deadline) = (oneshot::channel(), asked + PROPOSAL_LIMIT);
+        let (done, confirmed) = oneshot::channel();
+        let deadline = asked + PROPOSAL_LIMIT;
         intake.barrier(BarrierRequest {
             sessions_alive,
             only_if_leading: true,
@@ -321,7 +323,8 @@ impl Term {
 
     fn grant(&mut self, (renewals, lapsed): Renewed, machine: &StateMachine) {
         self.renewing = None;
-        let (confirmed, now) = (self.own_state(machine).zip(lapsed), Instant::now());
+        let confirmed = self.own_state(machine).zip(lapsed);
+        let now = Instant::now();
         for renewal @ (session, _) in renewals {
             let alive = confirmed.as_ref().filter(|(_, lapsed)| !lapsed.contains(&session));
             self.sessions.renew(renewal, alive.and_then(|(state, _)| state.cache_lease_ms(session)), now);

@@ -68,7 +68,8 @@ impl Forwarders {
         if let Some(stream) = streams.iter().find(|stream| stream.lane == lane) {
             return stream.outbox.send(forwarded);
         }
-        let ((outbox, inbox), (_wanted, left)) = (mpsc::unbounded_channel(), oneshot::channel());
+        let (outbox, inbox) = mpsc::unbounded_channel();
+        let (_wanted, left) = oneshot::channel();
         let sent = outbox.send(forwarded);
         tokio::spawn(self.clone().run(leader, lane, inbox, left));
         streams.push(Forwarder { leader, lane, outbox, _wanted });

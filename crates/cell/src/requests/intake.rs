@@ -76,7 +76,8 @@ impl Load {
         if self.closed.load(Ordering::Relaxed) {
             return Err(ProposeError::stopping(false));
         }
-        let (count, bytes) = (submission.count as usize, submission.requests.len());
+        let count = submission.count as usize;
+        let bytes = submission.requests.len();
         let waiting = self.requests.fetch_add(count, Ordering::Relaxed);
         let waiting_bytes = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let (more_requests, more_bytes) =
@@ -136,7 +137,8 @@ impl Intake {
 
     /// Accepts requests or refuses them. Their `done` is called exactly once in any case.
     pub(crate) fn submit(&self, mut submission: Submission) {
-        let (bytes, limit) = (submission.requests.len(), max_batch_bytes(submission.count as usize));
+        let bytes = submission.requests.len();
+        let limit = max_batch_bytes(submission.count as usize);
         if bytes > limit {
             return submission.fail(ProposeError::TooLarge { bytes, limit });
         }
@@ -144,7 +146,8 @@ impl Intake {
             return submission.fail(overloaded);
         }
         let load = Arc::clone(&self.load);
-        let (count, bytes) = (submission.count as usize, submission.requests.len());
+        let count = submission.count as usize;
+        let bytes = submission.requests.len();
         let done = submission.done;
         submission.done = Box::new(move |outcomes| {
             load.release(count, bytes);

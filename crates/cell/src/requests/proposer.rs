@@ -136,7 +136,8 @@ impl Proposer {
             if *self.stop.borrow() {
                 return self.end();
             }
-            let (mut awaited, proposed) = (None, self.proposed.next);
+            let mut awaited = None;
+            let proposed = self.proposed.next;
             tokio::select! {
                 Some((batch, passed, result)) = self.proposed.settling.next(), if !self.proposed.settling.is_empty() => {
                     self.gate.settled(passed);
@@ -291,7 +292,8 @@ impl Proposer {
 
     fn batch_is_due(&mut self) -> bool {
         let in_flight = InFlight { entries: self.proposed.batches.len(), requests: self.proposed.requests };
-        let (waiting, log) = (self.waiting.requests + self.gate.ready_requests(), &self.log);
+        let waiting = self.waiting.requests + self.gate.ready_requests();
+        let log = &self.log;
         let is_due = self.scheduler.is_due(waiting, in_flight)
             || (waiting > 0 && self.scheduler.may_overlap(in_flight, || log.is_idle()));
         is_due && self.only_queueing_since().is_none_or(|since| self.scheduler.is_queueing_due(since))
@@ -307,7 +309,8 @@ impl Proposer {
     }
 
     fn propose_batch(&mut self, leader: LeaderId) {
-        let (term, mut passed) = (leader.term, Passed::default());
+        let term = leader.term;
+        let mut passed = Passed::default();
         let mut builder = self.begin_batch();
         let own = builder.len() as u32;
         let submissions = self.fill_batch(&mut builder, &mut passed);
@@ -347,7 +350,8 @@ impl Proposer {
 
     /// Each batch begins the timeline of this process until one has been applied, so no change can come before that.
     fn begin_batch(&self) -> BatchBuilder {
-        let (mut builder, id) = (BatchBuilder::new(), self.timeline);
+        let mut builder = BatchBuilder::new();
+        let id = self.timeline;
         if self.machine.read(|state| state.version() >= LAPSE_VERSION && !state.timelines().contains(id)) {
             let after_restart = !self.links.local.cell_has_run();
             let begin = Requests::of_tagged(&BeginTimeline { id, after_restart });
@@ -376,8 +380,8 @@ impl Proposer {
                 Ok(()) => submissions.push(submission),
                 // It is too large for any entry, and nothing of it was added.
                 Err(_) => {
-                    let (bytes, limit) =
-                        (submission.requests.len(), max_batch_bytes(submission.count as usize));
+                    let bytes = submission.requests.len();
+                    let limit = max_batch_bytes(submission.count as usize);
                     submission.fail(ProposeError::TooLarge { bytes, limit });
                 }
             }
@@ -415,7 +419,8 @@ impl Proposer {
         if !self.spans.is_on() {
             return;
         }
-        let (syncs, applications) = (self.log.entry_syncs(), self.machine.applications());
+        let syncs = self.log.entry_syncs();
+        let applications = self.machine.applications();
         let entry = EntrySpans { spans: &self.spans, syncs, applications, index };
         for submission in batch.iter().filter_map(|(_, submission)| submission.as_ref()) {
             submission.traced.executed(&entry, submission.submitted);
@@ -432,7 +437,8 @@ impl Proposer {
     fn expire(&mut self) {
         let now = Instant::now();
         for submission in self.proposed.overdue(now) {
-            let (waited, members) = (now - submission.submitted, self.addresses.describe());
+            let waited = now - submission.submitted;
+            let members = self.addresses.describe();
             submission.fail(ProposeError::Deadline { waited, members });
         }
         if self.waiting.submissions.iter().all(|submission| submission.deadline > now) {
@@ -441,14 +447,16 @@ impl Proposer {
         let is_throttled = self.log.is_congested()
             || self.log.waits_for_snapshot()
             || self.machine.pressure.throttled_for().is_some();
-        let (is_overloaded, waiting) = (is_throttled && self.leadership.borrow().here, self.waiting.requests);
+        let is_overloaded = is_throttled && self.leadership.borrow().here;
+        let waiting = self.waiting.requests;
         for submission in self.waiting.take() {
             if submission.deadline > now {
                 self.waiting.push_back(submission);
             } else if is_overloaded {
                 submission.fail(ProposeError::Overloaded { waiting, retry_after_ms: 50 });
             } else {
-                let (waited, members) = (now - submission.submitted, self.addresses.describe());
+                let waited = now - submission.submitted;
+                let members = self.addresses.describe();
                 submission.fail(ProposeError::NoLeader { waited, members });
             }
         }
@@ -496,7 +504,8 @@ impl ProposedBatches {
 
 /// Has an entry appended, but only if this replica is still this `leader`, and waits until it is applied.
 async fn execute(raft: &CellRaft, leader: LeaderId, batch: EncodedBatch) -> Result<Executed, BatchFailure> {
-    let ((responder, outcomes), began) = (ProgressResponder::complete_only(), Instant::now());
+    let (responder, outcomes) = ProgressResponder::complete_only();
+    let began = Instant::now();
     let written = raft.write(batch).with_leader(leader).responder(responder).await;
     written.map_err(|fatal| BatchFailure::Stopped(fatal.to_string()))?;
     match outcomes.await {

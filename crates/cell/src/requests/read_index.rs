@@ -42,7 +42,8 @@ impl ReadIndexes {
     pub(crate) async fn run(self, mut asked: mpsc::UnboundedReceiver<BarrierRequest>) {
         let in_flight = Arc::new(Semaphore::new(IN_FLIGHT));
         let overlapping = Arc::new(Semaphore::new(OVERLAPS as usize));
-        let (mut requests, mut began) = (Vec::new(), Instant::now());
+        let mut requests = Vec::new();
+        let mut began = Instant::now();
         while asked.recv_many(&mut requests, 4_096).await > 0 {
             let place = tokio::select! {
                 biased;

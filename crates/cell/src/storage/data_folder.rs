@@ -305,7 +305,8 @@ impl DataFolder {
         options: LogOptions,
         needed: Option<Needed>,
     ) -> Result<Log, LogError> {
-        let (folder, guard) = (self.path.join(LOG), Some(Arc::clone(&self.lock)));
+        let folder = self.path.join(LOG);
+        let guard = Some(Arc::clone(&self.lock));
         let log =
             Log::open_part(self.disk.clone(), &folder, self.identity(), options, self.new, guard, needed)?;
         if self.new {

@@ -47,7 +47,8 @@ impl Confirmations {
         if state.version() < KNOWN_SINCE {
             return commands;
         }
-        let (mut up_to, mut answers) = (Vec::new(), 0);
+        let mut up_to = Vec::new();
+        let mut answers = 0;
         for (session, confirmed) in noted {
             let kept = state.answers_up_to(session, confirmed);
             if kept == 0 {

@@ -55,7 +55,8 @@ async fn read_contents(replica: &Arc<Replica>) {
 
 async fn watch_files(replica: &Arc<Replica>, participation: &Participation) {
     // The first finding of a repair that is under way.
-    let (mut finding, mut lost_identity): (Option<String>, _) = (None, false);
+    let mut finding: Option<String> = None;
+    let mut lost_identity = false;
     loop {
         replica.ticks.next(LOOK_EVERY).await;
         if blocking(replica, |replica| replica.folder.is_displaced()).await == Some(true) {

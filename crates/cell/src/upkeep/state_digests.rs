@@ -71,7 +71,8 @@ pub(crate) struct StateDigests {
 
 impl StateDigests {
     pub(crate) fn new(machine: Arc<StateMachine>, disk: Arc<dyn Disk>) -> Self {
-        let (computing, told) = (tokio::sync::Mutex::default(), Mutex::default());
+        let computing = tokio::sync::Mutex::default();
+        let told = Mutex::default();
         Self { machine, disk, computing, told, reported_wrong: watch::Sender::default() }
     }
 
@@ -118,7 +119,8 @@ pub(crate) async fn stop_if_wrong(replica: Arc<Replica>, digests: Arc<StateDiges
         return;
     };
     let DifferRequest { index, digest, majority, agree, answered, .. } = report.unwrap_or_default();
-    let (id, folder) = (replica.id(), replica.folder.path().display());
+    let id = replica.id();
+    let folder = replica.folder.path().display();
     let why = format!(
         "the state of replica {id} is wrong: after log entry {index} its digest is {digest:016x}, but \
          {agree} of the {answered} replicas compared have {majority:016x}. Move the data folder {folder} \
@@ -256,7 +258,8 @@ async fn report_differences(
             );
             let wrong = wrong.into_iter().filter_map(|id| Some((id, *digests.get(&id)?)));
             join_all(wrong.map(|(id, digest)| {
-                let (agree, answered) = (agree as u32, digests.len() as u32);
+                let agree = agree as u32;
+                let answered = digests.len() as u32;
                 let cell_id = replica.network.cell_id;
                 let report = DifferRequest { cell_id, to: id, index, digest, majority, agree, answered };
                 tell(replica, own, id, report)

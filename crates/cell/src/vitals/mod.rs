@@ -107,7 +107,8 @@ impl Vitals {
 
     /// The view with this role, vote and membership.
     pub(crate) fn view_as(&self, server: &RaftServerMetrics<TypeConfig>) -> View {
-        let (now, raft) = (Instant::now(), self.raft.metrics().borrow_watched().clone());
+        let now = Instant::now();
+        let raft = self.raft.metrics().borrow_watched().clone();
         let (leader, vote_age) = self.contact.lock().at(now, server);
         let membership = server.membership_config.membership();
         let votes =
@@ -160,7 +161,8 @@ impl Vitals {
     }
 
     fn log(&self, raft: &RaftMetrics<TypeConfig>) -> Log {
-        let (log, local) = (&self.network.log, &self.network.links.local);
+        let log = &self.network.log;
+        let local = &self.network.links.local;
         let index = |log_id: Option<LogIdOf<TypeConfig>>| log_id.map_or(0, |id| id.index);
         let applied = local.machine.next_index().saturating_sub(1);
         let backups = *local.gossip.backups.lock();

@@ -97,7 +97,8 @@ fn check_swaps(swaps: &[Swap]) -> Report {
     for swap in swaps {
         let replaced = successors.get(&swap.replaces).and_then(|successor| successor.answer);
         if let Some((at, _)) = replaced.filter(|(at, _)| *at < swap.invoked) {
-            let (read, at) = (Seconds(swap.invoked), Seconds(at));
+            let read = Seconds(swap.invoked);
+            let at = Seconds(at);
             report.anomaly(|| format!("a read at {read} s got a value that a cas had replaced by {at} s"));
         }
     }

@@ -109,7 +109,8 @@ fn check_watcher(changes: &[Change], watcher: &Watcher, report: &mut Report) {
     let places: HashMap<&Change, usize> =
         watched.iter().enumerate().map(|(place, change)| (*change, place)).collect();
     let mut told_before = vec![false; watched.len()];
-    let (mut first, mut furthest) = (usize::MAX, 0);
+    let mut first = usize::MAX;
+    let mut furthest = 0;
     let name = &watcher.name;
     for seen in &watcher.seen {
         let event = told(&seen.change);
@@ -146,7 +147,8 @@ fn check_gaps(watched: &[&Change], told_before: &[bool], name: &str, report: &mu
     let mut place = 0;
     for stretch in told_before.chunk_by(|one, other| one == other) {
         if !stretch[0] {
-            let (from, to) = (told(watched[place]), told(watched[place + stretch.len() - 1]));
+            let from = told(watched[place]);
+            let to = told(watched[place + stretch.len() - 1]);
             report.anomaly(|| match stretch.len() {
                 1 if place == 0 || place + 1 == watched.len() => {
                     format!("{name} never got {from}, although it was watching then")

@@ -82,7 +82,8 @@ impl<'a> Increments<'a> {
 
     fn check_final(&self, found: Option<i64>, findings: &mut Vec<String>) {
         let sum: i128 = self.acknowledged.iter().map(|step| step.after - step.before).sum();
-        let (least, most) = (sum + self.unknown.1, sum + self.unknown.0);
+        let least = sum + self.unknown.1;
+        let most = sum + self.unknown.0;
         let unknown = if self.unknown == (0, 0) {
             "nothing else can have been added".to_owned()
         } else {

@@ -72,7 +72,8 @@ pub fn check_holds(holds: &[Hold]) -> Report {
 /// Sorted by their beginnings: each is compared with the longest one so far of those that share, and of those
 /// that do not.
 fn check_overlaps(holds: &[&Hold], report: &mut Report) {
-    let (mut alone, mut sharing): (Option<&Hold>, Option<&Hold>) = (None, None);
+    let mut alone: Option<&Hold> = None;
+    let mut sharing: Option<&Hold> = None;
     for &hold in holds {
         let others = if hold.shared { [alone, None] } else { [alone, sharing] };
         for other in others.into_iter().flatten().filter(|other| other.until > hold.from) {
@@ -108,7 +109,8 @@ fn check_sequencers(holds: &[&Hold], report: &mut Report) {
 fn described(hold: &Hold) -> String {
     let mode = if hold.shared { "shared" } else { "alone" };
     let (instance, generation) = hold.sequencer;
-    let (from, until) = (Seconds(hold.from), Seconds(hold.until));
+    let from = Seconds(hold.from);
+    let until = Seconds(hold.until);
     format!("{} ({mode}, {instance}.{generation}, {from} s to {until} s)", hold.who)
 }
 

@@ -23,7 +23,8 @@ pub struct Sample {
 /// `source` has the contents after each revision that changed them. `samples` are in the order in which they were taken.
 pub fn check(source: &BTreeMap<u64, Contents>, samples: &[Sample]) -> Report {
     let mut report = Report::new("mirrors show states of their source");
-    let (mut newest, empty) = (BTreeMap::new(), Contents::new());
+    let mut newest = BTreeMap::new();
+    let empty = Contents::new();
     for Sample { process, revision, contents } in samples {
         report.checked += u64::from(revision.is_some());
         let replica = process.0;

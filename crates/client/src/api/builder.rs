@@ -254,7 +254,8 @@ impl ClientBuilder {
     /// [`Error::Unavailable`] if no replica opened a session within the deadline. The message says what
     /// happened at each address.
     pub async fn connect(self) -> Result<Client, Error> {
-        let (runtime, deadline) = (Runtime::here()?, self.deadline);
+        let runtime = Runtime::here()?;
+        let deadline = self.deadline;
         Client::start(runtime, self.settings().await?, deadline).await
     }
 
@@ -265,7 +266,8 @@ impl ClientBuilder {
     /// # Errors
     /// [`Error::InvalidArgument`] if a setting is invalid or there is no tokio runtime.
     pub async fn without_session(self) -> Result<Client, Error> {
-        let (runtime, deadline) = (Runtime::here()?, self.deadline);
+        let runtime = Runtime::here()?;
+        let deadline = self.deadline;
         Ok(Client::start_without_session(runtime, self.settings().await?, deadline))
     }
 

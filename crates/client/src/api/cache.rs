@@ -104,7 +104,8 @@ impl Client {
             return Err(Error::InvalidArgument { message });
         };
         self.shared.caches.fetch_add(1, Ordering::Relaxed);
-        let (path, (declared_in, misses)) = (self.canonical(subtree), Default::default());
+        let path = self.canonical(subtree);
+        let (declared_in, misses) = Default::default();
         let subtree = Subtree { client: self.clone(), store, path, declared_in, misses };
         subtree.declare(allowed).await?;
         Ok(Cache(Arc::new(subtree)))
@@ -248,7 +249,8 @@ impl Subtree {
 
     /// Also returns a client with the time that is left for the read.
     async fn register_in_time(&self, path: &str) -> Result<(Option<Registration>, Client), Error> {
-        let (began, limit) = (Instant::now(), REGISTRATION_LIMIT.min(self.client.deadline() / 4));
+        let began = Instant::now();
+        let limit = REGISTRATION_LIMIT.min(self.client.deadline() / 4);
         let registration = timeout(limit, self.register(path, limit)).await.ok().flatten();
         let waited = Duration::from_millis(began.elapsed().min(limit).as_millis() as u64);
         Ok((registration, self.client.with_deadline(self.client.deadline() - waited)?))

@@ -153,7 +153,9 @@ impl Client {
                 cache: cache.clone(),
             };
             let session = Session::new(settings.clone(), context, events, opening, sender);
-            let (cache, caches, unfinished) = (Some(cache), AtomicUsize::new(0), Arc::default());
+            let cache = Some(cache);
+            let caches = AtomicUsize::new(0);
+            let unfinished = Arc::default();
             let shared = Shared {
                 queue,
                 view,
@@ -265,13 +267,15 @@ impl Client {
     /// dropped their locks, and their calls work until then. If that takes longer than the client's deadline, this returns, and
     /// the session ends later: after the work, or with its lease if the process exits.
     pub async fn close(self) {
-        let (sessions, caller) = (self.cells.close(), User::current());
+        let sessions = self.cells.close();
+        let caller = User::current();
         let handles = sessions.iter().flat_map(|session| session.handles.distrust());
         let in_use: Vec<_> = handles.filter(|it| it.now().user.is_some_and(|user| user != caller)).collect();
         if in_use.is_empty() {
             return self.end_sessions().await;
         }
-        let (runtime, limit) = (self.runtime().clone(), self.deadline.max(CLOSE_TIMEOUT));
+        let runtime = self.runtime().clone();
+        let limit = self.deadline.max(CLOSE_TIMEOUT);
         let ending = runtime.spawn(async move {
             for lock_state in in_use {
                 let _ = lock_state.changes().wait_for(|state| state.user.is_none()).await;

@@ -289,7 +289,9 @@ impl Client {
 pub(crate) async fn read_all<'a>(
     first: impl Fn() -> Request<'a, DirectoryPage>,
 ) -> Result<(Vec<DirectoryEntry>, u64), Error> {
-    let (mut entries, mut revision, mut again) = (Vec::<DirectoryEntry>::new(), 0, LISTINGS);
+    let mut entries = Vec::<DirectoryEntry>::new();
+    let mut revision = 0;
+    let mut again = LISTINGS;
     loop {
         let page = match entries.last() {
             Some(last) => first().after(&*last.name).at_revision(revision),

@@ -54,7 +54,8 @@ pub struct OpenRequest {
 impl OpenRequest {
     fn new(client: Client, path: String, within: Option<Arc<LockState>>) -> Self {
         let creation = v1::Creation { kind: v1::Kind::File.into(), ..Default::default() };
-        let (mode, lock_delay) = (v1::Mode::default(), Duration::ZERO);
+        let mode = v1::Mode::default();
+        let lock_delay = Duration::ZERO;
         Self { client, path, mode, create: None, creation, lock_delay, within, acquires: None, permits: 0 }
     }
 
@@ -150,7 +151,8 @@ impl OpenRequest {
             self.create.as_ref().map(|create| v1::Creation { must: create.must, ..self.creation.clone() });
         let lock_delay_ms = u32::try_from(self.lock_delay.as_millis()).unwrap_or(u32::MAX);
         let within = within.map_or(0, |lock_state| lock_state.handle);
-        let (try_acquire, shared) = (self.acquires.is_some(), self.acquires == Some(true));
+        let try_acquire = self.acquires.is_some();
+        let shared = self.acquires == Some(true);
         Op::OpenNode(v1::OpenNode {
             path,
             mode: Some(mode),
@@ -329,7 +331,8 @@ impl Handle {
     /// Opens a node below this directory. This fails once the directory is deleted, even if there is a new one with
     /// the same name.
     pub fn open(&self, relative: impl AsRef<str>) -> OpenRequest {
-        let (directory, relative) = (self.path().trim_end_matches('/'), relative.as_ref());
+        let directory = self.path().trim_end_matches('/');
+        let relative = relative.as_ref();
         let path = format!("{directory}/{relative}");
         OpenRequest::new(self.client.clone(), path, Some(self.lock_state.clone()))
     }
@@ -548,7 +551,8 @@ impl Handle {
     /// session.
     pub async fn close(self) {
         let (sender, closed) = oneshot::channel();
-        let (client, deadline) = (self.client.clone(), self.client.deadline());
+        let client = self.client.clone();
+        let deadline = self.client.deadline();
         self.close_with(Some(sender));
         // This would close the handle again, which does no harm.
         drop(self);

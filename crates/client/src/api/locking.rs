@@ -238,7 +238,8 @@ impl Handle {
     }
 
     fn held(&self, generation: u64, shared: bool) -> Sequencer {
-        let (path, instance) = (self.lock_name(), self.instance());
+        let path = self.lock_name();
+        let instance = self.instance();
         Sequencer { path, instance, generation, shared }
     }
 

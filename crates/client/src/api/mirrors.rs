@@ -144,7 +144,8 @@ impl MirrorStatus {
             target, source, revision, age_ms, trouble, restored, handed_over, id, ..
         } = status;
         let wire::Source { cell, scope } = source.unwrap_or_default();
-        let (target, source) = (Mirrored::from_wire(target), Mirrored::from_wire(scope));
+        let target = Mirrored::from_wire(target);
+        let source = Mirrored::from_wire(scope);
         Self { target, cell, source, state, revision, age_ms, trouble, restored, handed_over, id }
     }
 }
@@ -398,7 +399,8 @@ impl Client {
             MirrorSide::Here => wire::Side::Here.into(),
             MirrorSide::Source => wire::Side::AtSource.into(),
         });
-        let (mut all, mut after) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut after = None;
         loop {
             let page = Some(wire::DifferencePage { after, side: wire_side });
             let reply =
@@ -478,7 +480,9 @@ impl Client {
         call: impl Fn(MirrorsClient<Channel>, Request<Q>) -> F,
     ) -> Result<A, Error> {
         let asking = async {
-            let (deadline, mut is_uncertain, mut turn) = (Instant::now() + self.deadline(), false, 0);
+            let deadline = Instant::now() + self.deadline();
+            let mut is_uncertain = false;
+            let mut turn = 0;
             let mut answered = None;
             loop {
                 let failure = match self.channel_for(turn, deadline).await {

@@ -44,7 +44,8 @@ impl Party {
     }
 
     async fn write_if(&self, generation: u64) -> Result<u64, Error> {
-        let (path, contents) = (MAP_PATH.into(), self.map.text().into());
+        let path = MAP_PATH.into();
+        let contents = self.map.text().into();
         let set = v1::SetContents { path, contents, if_generation: Some(generation), parents: false };
         Ok(written(self.call(Operation::SetContents(set)).await?)?.generation)
     }
@@ -85,7 +86,8 @@ impl Party {
     fn introduce(&mut self, cell: &KnownCell) -> Result<(), Error> {
         match self.map.cell(&cell.name) {
             Some(known) if known.history != cell.history => {
-                let (here, name) = (&self.map.name, &cell.name);
+                let here = &self.map.name;
+                let name = &cell.name;
                 return invalid(format!(
                     "{here} knows another cell named {name}: repeat `bramah cell add {name}` there"
                 ));
@@ -116,7 +118,8 @@ impl Client {
         name: impl Into<String>,
         addresses: impl IntoAddresses,
     ) -> Result<(), Error> {
-        let (name, addresses) = (name.into(), addresses.into_addresses());
+        let name = name.into();
+        let addresses = addresses.into_addresses();
         if addresses.is_empty() {
             return invalid("no address was given: give the HOST:PORT of the cell's replicas".into());
         }
@@ -140,7 +143,8 @@ impl Client {
             Err(refusal @ (Error::Unauthenticated { .. } | Error::PermissionDenied { .. })) => refusal,
             known => return known,
         };
-        let (source, addresses) = (Some(Source { cell: name.to_owned(), scope: None }), addresses.to_vec());
+        let source = Some(Source { cell: name.to_owned(), scope: None });
+        let addresses = addresses.to_vec();
         let request = ChangeRequest {
             verb: Verb::Identify.into(),
             source,
@@ -197,7 +201,8 @@ impl Client {
         cells: impl IntoIterator<Item: AsRef<str>>,
     ) -> Result<(), Error> {
         let cells: Vec<String> = cells.into_iter().map(|cell| cell.as_ref().to_owned()).collect();
-        let (path, local) = (self.canonical(path.as_ref()), self.party(LOCAL).await?);
+        let path = self.canonical(path.as_ref());
+        let local = self.party(LOCAL).await?;
         if cells.is_empty() || path.contains(char::is_control) {
             return invalid("a mount needs a path without control characters, and at least one cell".into());
         }
@@ -222,7 +227,8 @@ impl Client {
     /// [`Error::InvalidArgument`] if the old cell still runs, and the errors of [`Client::mount`].
     pub async fn reopen_mounts(&self) -> Result<Vec<Mount>, Error> {
         let local = self.party(LOCAL).await?;
-        let (own, mut others) = (self.own_entry(&local).await?, Vec::new());
+        let own = self.own_entry(&local).await?;
+        let mut others = Vec::new();
         let takes_part = |mount: &Mount, cell: &String| {
             mount.state != MountState::Removed && mount.cells.iter().chain([&mount.home]).any(|it| it == cell)
         };
@@ -279,7 +285,8 @@ impl Client {
 
     /// Adds this cell to the list of another one, unless it is there.
     pub(super) async fn introduce_to(&self, cell: &str) -> Result<(), Error> {
-        let (own, mut other) = (self.own_entry(&self.party(LOCAL).await?).await?, self.party(cell).await?);
+        let own = self.own_entry(&self.party(LOCAL).await?).await?;
+        let mut other = self.party(cell).await?;
         other.introduce(&own)?;
         if other.map.cells.len() == other.before.cells.len() { Ok(()) } else { other.write().await }
     }
@@ -306,7 +313,8 @@ impl Client {
     /// # Errors
     /// The errors of [`Client::mount`].
     pub async fn unmount(&self, path: impl AsRef<str>) -> Result<(), Error> {
-        let (path, local) = (self.canonical(path.as_ref()), self.party(LOCAL).await?);
+        let path = self.canonical(path.as_ref());
+        let local = self.party(LOCAL).await?;
         let Some(mount) = local.map.mounts.iter().find(|mount| mount.path == path).cloned() else {
             return Ok(());
         };

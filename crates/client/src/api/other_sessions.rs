@@ -72,8 +72,8 @@ impl From<sessions::SessionDetails> for SessionDetails {
             waiting,
             ephemeral,
         };
-        let (address, handles) =
-            (Some(address).filter(|it| !it.is_empty()), handles.into_iter().map(handle).collect());
+        let address = Some(address).filter(|it| !it.is_empty());
+        let handles = handles.into_iter().map(handle).collect();
         Self { session, client, principal, lease_ms, open_for_ms, address, connected, handles, more, revoked }
     }
 }

@@ -112,7 +112,8 @@ impl<'a, T: 'a> Future for Request<'a, T> {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
         if let Some(operation) = this.operation.take() {
-            let (through, read) = (this.through, this.read);
+            let through = this.through;
+            let read = this.read;
             this.running = Box::pin(async move { read(through.call(operation).await?) });
         }
         this.running.as_mut().poll(context)

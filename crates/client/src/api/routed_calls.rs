@@ -133,7 +133,8 @@ fn route_txn(attempt: &Attempt, txn: &mut v1::Txn) -> Result<String, Error> {
         let place = if is_sequencer { attempt.named(path)? } else { attempt.locate(path)? };
         let (first_path, cell) = first.get_or_insert_with(|| (path.clone(), place.owner.to_owned()));
         if cell != place.owner {
-            let (here, there) = (attempt.name(cell), attempt.name(place.owner));
+            let here = attempt.name(cell);
+            let there = attempt.name(place.owner);
             return Err(attempt.refuse(&format!(
                 "a transaction cannot span cells, but {first_path} is in {here} and {path} is in {there}"
             )));

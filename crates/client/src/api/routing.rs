@@ -138,7 +138,8 @@ impl Attempt {
                 name => look_up(&self.maps, name).map(|cell| cell.history),
             };
             if ours != Some(theirs.history) {
-                let (other, name) = (&map.name, &theirs.name);
+                let other = &map.name;
+                let name = &theirs.name;
                 return Err(self.refuse(&format!(
                     "{other} knows another cell named {name}: compare `bramah cell list` there"
                 )));
@@ -171,7 +172,8 @@ impl Client {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let (mut pause, mut fresh) = (Duration::ZERO, BTreeSet::new());
+        let mut pause = Duration::ZERO;
+        let mut fresh = BTreeSet::new();
         loop {
             let attempt = Arc::new(Attempt::new(self, until, fresh));
             let error = match work(attempt.clone()).await {

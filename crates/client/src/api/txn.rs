@@ -85,13 +85,15 @@ impl TxnOp {
 
     /// Like [`Client::set`].
     pub fn set(path: impl Into<String>, contents: impl Into<Bytes>) -> Self {
-        let (path, contents) = (path.into(), contents.into());
+        let path = path.into();
+        let contents = contents.into();
         Self::new(WireOp::SetContents(v1::SetContents { path, contents, ..Default::default() }))
     }
 
     /// Like [`TxnOp::set`], and creates missing ancestors.
     pub fn set_with_parents(path: impl Into<String>, contents: impl Into<Bytes>) -> Self {
-        let (path, contents) = (path.into(), contents.into());
+        let path = path.into();
+        let contents = contents.into();
         Self::new(WireOp::SetContents(v1::SetContents {
             path,
             contents,

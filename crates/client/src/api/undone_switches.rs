@@ -38,7 +38,8 @@ impl Client {
         let answers = join_all(map.cells.iter().map(|cell| ask(&cell.name))).await;
         // Last, so that it has every switch that the others know of.
         let own = self.list_mirrors("").await?;
-        let (mut undone, mut silent) = (Vec::new(), Vec::new());
+        let mut undone = Vec::new();
+        let mut silent = Vec::new();
         for cell in own.unlisted_holders {
             let message = format!(
                 "it has had a mirror or a mount of this cell; add it with `bramah cell add {cell} ADDRESSES`"

@@ -63,7 +63,8 @@ impl WatchRequest {
                 .await
             {
                 Ok(part) => {
-                    let (inbox, begun_at) = (part.inbox.clone(), part.begun_at);
+                    let inbox = part.inbox.clone();
+                    let begun_at = part.begun_at;
                     return Ok(Watch {
                         source: Source::Local { request: self, _part: part },
                         inbox,
@@ -75,7 +76,8 @@ impl WatchRequest {
             }
         }
         let parts = Box::pin(self.begin_parts(until)).await?;
-        let (inbox, begun_at) = (Arc::new(Inbox::new(self.buffer)), parts[0].begun_at);
+        let inbox = Arc::new(Inbox::new(self.buffer));
+        let begun_at = parts[0].begun_at;
         if parts.len() > 1 && self.interest.after.is_some() {
             inbox.gap(begun_at, GapReason::MountChanged);
         }

@@ -98,14 +98,16 @@ pub(super) fn check_services(client: &Client) -> BoxFuture<'_, Result<(), Error>
     Box::pin(async move {
         let mut follower =
             Follower::begin(ServiceWatch::begin(client.clone(), Scope::All, None).await?).await?;
-        let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<Arc<str>, AbortHandle>::new());
+        let mut tasks = JoinSet::new();
+        let mut running = BTreeMap::<Arc<str>, AbortHandle>::new();
         loop {
             let snapshot = follower.snapshot();
             let is_wanted = |service: &str| snapshot.instances(service).any(|one| one.needs_checker());
             running.extract_if(.., |service, _| !is_wanted(service)).for_each(|(_, task)| task.abort());
             for service in snapshot.services.keys().filter(|service| is_wanted(service)) {
                 running.entry(service.clone()).or_insert_with(|| {
-                    let (client, service) = (client.clone(), service.clone());
+                    let client = client.clone();
+                    let service = service.clone();
                     tasks.spawn(async move { check_one_of_many(&client, &service).await })
                 });
             }

@@ -31,7 +31,8 @@ impl Registered {
     /// A permanent instance, registered at revision 1, for tests.
     #[must_use]
     pub fn new(service: impl Into<Arc<str>>, id: impl Into<Arc<str>>, instance: Instance) -> Self {
-        let (service, id) = (service.into(), id.into());
+        let service = service.into();
+        let id = id.into();
         Self { service, id, instance, revision: 1, generation: 1, permanent: true, drained: false }
     }
 

@@ -144,7 +144,8 @@ impl Registration {
     /// Checks the instance from this process for as long as it is registered, and stores each health change
     /// (guarantee R-3).
     pub fn run_checks(&self, check: Check) {
-        let (desired, mut state) = (self.desired.clone(), self.states());
+        let desired = self.desired.clone();
+        let mut state = self.states();
         let running = self.client.runtime().spawn(async move {
             let instance = || desired.borrow().value.clone();
             let report = |verdict: checker::Verdict| {

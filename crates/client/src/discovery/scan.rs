@@ -100,13 +100,14 @@ pub(super) async fn scan(client: &Client, scope: &Scope, known: &Table) -> Resul
         .try_collect()
         .await?;
     let revision = listed.iter().map(|(.., revision)| *revision).chain(first).min().unwrap_or(0);
-    let (mut table, mut unread) = (Table::new(), Vec::new());
+    let mut table = Table::new();
+    let mut unread = Vec::new();
     for (service, entries, _) in listed {
         let drained: BTreeSet<&str> =
             entries.iter().filter_map(|entry| entry.name.strip_prefix(DRAINED)).collect();
         for entry in entries.iter().filter(|entry| entry.stat.kind == Kind::File && is_id(&entry.name)) {
-            let (key, is_drained) =
-                ((service.clone(), entry.name.as_str().into()), drained.contains(&*entry.name));
+            let key = (service.clone(), entry.name.as_str().into());
+            let is_drained = drained.contains(&*entry.name);
             let version = (entry.stat.instance, entry.stat.modified_revision, entry.stat.checksum);
             match known.get(&key).filter(|known| known.version == version && known.is_drained == is_drained) {
                 Some(known) => drop(table.insert(key, known.clone())),

@@ -100,7 +100,8 @@ impl Entered {
     pub async fn leave(self) -> Result<(), Error> {
         let Self { round, member } = self;
         let client = round.client().clone();
-        let (path, instance) = (round.path().to_owned(), round.instance());
+        let path = round.path().to_owned();
+        let instance = round.instance();
         let deletions: Watch = client.watch(&*path).kinds([EventKind::Deleted]).await?;
         member.close().await;
         round.close().await;

@@ -119,8 +119,8 @@ impl Election {
     /// The errors of [`Client::get`].
     pub async fn leader(&self) -> Result<Option<Elected>, Error> {
         // In either order, equal terms show that the leader has held the lock, with its value written, during this call.
-        let (file, locks) =
-            (self.client.get(&*self.path), self.client.lock_page().below(&*self.path).limit(1));
+        let file = self.client.get(&*self.path);
+        let locks = self.client.lock_page().below(&*self.path).limit(1);
         let (file, locks) = join(file.into_future(), locks.into_future()).await;
         let file = match file {
             Err(Error::NotFound { .. }) => return Ok(None),
@@ -193,7 +193,8 @@ pub struct Leadership {
 impl Leadership {
     /// `None` if the work was stopped, because the leadership could not be trusted any more.
     async fn while_held<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let (mut work, mut untrusted) = (pin!(work), pin!(self.lock.handle().untrusted()));
+        let mut work = pin!(work);
+        let mut untrusted = pin!(self.lock.handle().untrusted());
         poll_fn(|context| {
             // After a pause of the process, the work may be woken before the timer.
             if untrusted.as_mut().poll(context).is_ready() || !self.lock.is_held() {

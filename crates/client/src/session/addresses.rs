@@ -127,7 +127,8 @@ impl Addresses {
     }
 
     fn others_after(&self, index: usize) -> impl Iterator<Item = usize> {
-        let (own, count) = (&self.known[self.current], self.known.len());
+        let own = &self.known[self.current];
+        let count = self.known.len();
         let is_other = move |other: usize| {
             other != self.current && (own.replica == 0 || self.known[other].replica != own.replica)
         };

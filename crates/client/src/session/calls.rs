@@ -557,7 +557,8 @@ impl Calls {
                 self.released += 1;
                 continue;
             };
-            let (bound, is_uncertain) = (pending.call.session.is_some(), pending.is_uncertain());
+            let bound = pending.call.session.is_some();
+            let is_uncertain = pending.is_uncertain();
             if !bound && !is_uncertain && !matches!(pending.call.reply, Reply::Nobody) {
                 pending.stage = Stage::ToSend;
                 pending.uncertain_copies = 0;

@@ -80,7 +80,8 @@ impl Distances {
         let doubtful =
             table.round_trips.iter().filter(|(address, time)| time.is_none() || !table.is_near(address));
         let addresses = Vec::from_iter(doubtful.map(|(address, _)| address.clone()));
-        let (this, pool) = (Arc::clone(self), Arc::clone(pool));
+        let this = Arc::clone(self);
+        let pool = Arc::clone(pool);
         let survey = async move {
             let _ = timeout(SURVEY_LIMIT, join_all(addresses.iter().map(|it| this.measure(&pool, it)))).await;
             let mut table = this.0.lock();

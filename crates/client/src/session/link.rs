@@ -149,12 +149,13 @@ async fn open_session(
     request: v1::OpenSession,
 ) -> Result<(Link, OpenReply), OpenError> {
     let (requests, outgoing) = mpsc::channel(MESSAGES_AHEAD);
-    let (is_new, headers) = (request.session == 0, signed.metadata().clone());
+    let is_new = request.session == 0;
+    let headers = signed.metadata().clone();
     let first = v1::SessionRequest { open: Some(request.clone()), ..Default::default() };
     let unreachable = |status: Status| unanswered(&status, is_new);
     requests.try_send(Box::new(first)).map_err(|error| OpenError::Unreachable(error.to_string()))?;
-    let (stream, asked) =
-        (signed.map(|()| ReceiverStream::new(outgoing).map(|request| *request)), Instant::now());
+    let stream = signed.map(|()| ReceiverStream::new(outgoing).map(|request| *request));
+    let asked = Instant::now();
     // The pool counts strong references as streams.
     let listener = Arc::downgrade(&connection);
     let noting = channel.clone().map_response(move |response| noting_progress(response, listener));
@@ -180,7 +181,8 @@ async fn open_session(
             return Err(OpenError::Refused(failure));
         }
         if let Some(opened) = reply.opened {
-            let (replica, usual_lease_ms) = (opened.replica, opened.lease_ms);
+            let replica = opened.replica;
+            let usual_lease_ms = opened.lease_ms;
             let link = Link {
                 address,
                 replica,

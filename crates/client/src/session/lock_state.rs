@@ -214,7 +214,8 @@ impl LockState {
     /// Fails if no call through the handle can succeed.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let state = self.state.borrow();
-        let (handle, path) = (self.handle, &self.path);
+        let handle = self.handle;
+        let path = &self.path;
         match &state.ended {
             Some(Ended::SessionExpired(message)) => {
                 let message =

@@ -145,7 +145,8 @@ impl Queue {
         lock_state: Option<Arc<LockState>>,
         reply: Reply,
     ) -> Result<(CallTrace, bool), Error> {
-        let (has_effect, keep_trying) = (has_effect(&operation), KeepTrying::of(&operation));
+        let has_effect = has_effect(&operation);
+        let keep_trying = KeepTrying::of(&operation);
         let operation = v1::Operation { operation: Some(operation) };
         let trace = CallTrace::begin(&operation);
         let trace_bytes = trace.context.map_or(0, |_| TRACE_BYTES);

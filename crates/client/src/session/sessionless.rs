@@ -41,7 +41,8 @@ type Preferred = Mutex<(usize, Option<Channel>)>;
 pub(crate) async fn run(settings: Settings, queue: Arc<Queue>, _done: watch::Sender<()>) {
     let settings = Arc::new(settings);
     let preferred = Arc::<Preferred>::default();
-    let (mut drained, mut running) = (Drained::default(), JoinSet::new());
+    let mut drained = Drained::default();
+    let mut running = JoinSet::new();
     let mut closing = false;
     while !closing || !running.is_empty() {
         let is_connected = preferred.lock().1.is_some();
@@ -92,20 +93,22 @@ impl<'a> PendingCall<'a> {
     /// misconfigured, so the client counts as refused only if no other answers.
     async fn answer(&self, preferred: &Preferred) -> Result<Outcome, Error> {
         let mut addresses = Addresses::new(self.settings.addresses.clone(), 0);
-        let (mut unasked, mut asked) =
-            ((0..addresses.len()).collect::<VecDeque<_>>(), FuturesUnordered::new());
+        let mut unasked = (0..addresses.len()).collect::<VecDeque<_>>();
+        let mut asked = FuturesUnordered::new();
         let (first, mut kept) = {
             let mut preferred = preferred.lock();
             (preferred.0, preferred.1.take())
         };
         unasked.rotate_left(first);
-        let (mut failures, mut refusal) = (0, None);
+        let mut failures = 0;
+        let mut refusal = None;
         let left = || self.call.deadline.saturating_duration_since(Instant::now());
         while !left().is_zero() {
             // A copy that has no time to be answered would only leave the outcome unknown.
             let has_time = left() > answer_margin(self.call.allowed);
             if let Some(index) = unasked.pop_front_if(|_| has_time) {
-                let (address, kept) = (addresses.get(index).to_owned(), kept.take());
+                let address = addresses.get(index).to_owned();
+                let kept = kept.take();
                 asked.push(async move { (index, self.ask(&address, kept).await) });
             }
             let until = if unasked.is_empty() { self.call.deadline } else { Instant::now() + ASK_NEXT_AFTER };
@@ -143,7 +146,8 @@ impl<'a> PendingCall<'a> {
             let address = addresses.get(index).to_owned();
             addresses.note_error(&address, "it did not answer in time".into());
         }
-        let (asked, troubles) = (describe(&self.call.operation), addresses.errors());
+        let asked = describe(&self.call.operation);
+        let troubles = addresses.errors();
         let message = format!("no answer to {asked} within {:?}; {troubles}", self.call.allowed);
         Err(Error::DeadlineExceeded { message, may_have_been_done: self.is_uncertain() })
     }

@@ -56,7 +56,8 @@ impl CallTrace {
         );
         let context = span.context();
         let of_span = context.span().span_context().clone();
-        let (trace, own) = (of_span.trace_id().to_bytes(), of_span.span_id().to_bytes());
+        let trace = of_span.trace_id().to_bytes();
+        let own = of_span.span_id().to_bytes();
         let context = TraceContext::new(trace, own, of_span.is_sampled());
         Self { context: context.or_else(|| CONTEXT.try_with(|context| *context).ok()), span }
     }

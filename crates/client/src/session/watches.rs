@@ -173,7 +173,8 @@ impl Watches {
         let Some(mut watch) = self.table.remove(&number) else { return };
         self.to_end.push_back(number);
         self.pauses += 1;
-        let (number, inbox) = (RENUMBERED + self.pauses, watch.inbox.clone());
+        let number = RENUMBERED + self.pauses;
+        let inbox = watch.inbox.clone();
         (watch.is_paused, watch.begun, watch.replays_until) = (true, None, u64::MAX);
         inbox.interrupted();
         self.renumbered.insert(watch.first_number, number);
@@ -258,7 +259,8 @@ impl Watches {
 
     /// What to send now: watches to start, and the numbers of watches to end.
     pub(crate) fn next_batch(&mut self) -> (Vec<v1::Watch>, Vec<u64>) {
-        let (mut begin, mut bytes) = (Vec::new(), 0);
+        let mut begin = Vec::new();
+        let mut bytes = 0;
         while let Some(number) = self.to_begin.pop_first() {
             let Some(watch) = self.table.get_mut(&number) else { continue };
             bytes += watch.interest.path.len();

@@ -49,8 +49,8 @@ pub async fn compare_auth(etcd: &Upstream, auth: &Auth, revision: u64) -> Result
 
 /// Whether etcd has exactly the users and roles of `auth`, apart from those that a switch adds for the fence.
 async fn has_users_and_roles(etcd: &Upstream, auth: &Auth) -> Result<bool, Status> {
-    let (mut users, mut roles) =
-        (etcd.call(USER_LIST, &pb::Empty {}).await?.users, etcd.call(ROLE_LIST, &pb::Empty {}).await?.roles);
+    let mut users = etcd.call(USER_LIST, &pb::Empty {}).await?.users;
+    let mut roles = etcd.call(ROLE_LIST, &pb::Empty {}).await?.roles;
     users.retain(|user| user != NAME && CellUser::move_of(user).is_none());
     roles.retain(|role| role != NAME);
     let mut is_equal = users.len() == auth.users().count() && roles.len() == auth.roles().count();

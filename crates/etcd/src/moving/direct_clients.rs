@@ -121,9 +121,11 @@ impl Counts {
         if member_of(metrics).is_some_and(|id| !self.members.insert(id)) {
             return Ok(());
         }
-        let (own, mut is_etcd) = (format!("client_api_version=\"{LABEL}\""), false);
+        let own = format!("client_api_version=\"{LABEL}\"");
+        let mut is_etcd = false;
         for (series, value) in metrics.lines().filter_map(|line| line.rsplit_once(' ')) {
-            let (value, renews) = (value.parse().unwrap_or(0.0), series.contains("\"LeaseKeepAlive\""));
+            let value = value.parse().unwrap_or(0.0);
+            let renews = series.contains("\"LeaseKeepAlive\"");
             match series.split('{').next().unwrap_or_default() {
                 "etcd_server_client_requests_total" if series.contains(&own) => self.own_requests += value,
                 "etcd_server_client_requests_total" => self.requests += value,
@@ -146,7 +148,8 @@ fn member_of(metrics: &str) -> Option<u64> {
 
 /// Without TLS, etcd takes all HTTP/2 for gRPC.
 async fn fetch(transport: &dyn Transport, address: &str, has_tls: bool) -> Result<Vec<u8>, Status> {
-    let (mut stream, mut text) = (transport.connect(address).await.map_err(broken)?, Vec::new());
+    let mut stream = transport.connect(address).await.map_err(broken)?;
+    let mut text = Vec::new();
     if !has_tls {
         stream
             .write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())

@@ -71,7 +71,8 @@ pub async fn is_prepared(etcd: &Upstream, id: u64) -> Result<bool, Status> {
 
 /// Raises the alarm `CORRUPT`, with the id of the move in place of a member's.
 pub async fn block_writes(etcd: &Upstream, id: u64) -> Result<(), Status> {
-    let (action, alarm) = (AlarmAction::Activate.into(), pb::AlarmType::Corrupt.into());
+    let action = AlarmAction::Activate.into();
+    let alarm = pb::AlarmType::Corrupt.into();
     etcd.call(ALARM, &pb::AlarmRequest { action, member_id: id, alarm }).await.map(drop)
 }
 

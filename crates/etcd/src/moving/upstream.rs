@@ -190,7 +190,8 @@ impl Upstream {
     /// Connects to the members in turn, without waiting for one that hangs.
     async fn first_to_answer(&self, first: usize) -> Result<(usize, Client), Status> {
         let mut members = (first..self.addresses.len()).chain(0..first);
-        let (mut attempts, mut failure) = (FuturesUnordered::new(), SILENT);
+        let mut attempts = FuturesUnordered::new();
+        let mut failure = SILENT;
         loop {
             attempts.extend(members.next().map(|member| async move { (member, self.connect(member).await) }));
             match timeout(PROBE_PAUSE, attempts.next()).await {

@@ -38,7 +38,8 @@ impl<I: Iterator<Item = Result<Record, Error>>> Batches<I> {
     }
 
     fn fill(&mut self) -> Result<Vec<Record>, Error> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while let Some(record) = self.left_over.take().map(Ok).or_else(|| self.records.next()).transpose()? {
             bytes += size_of(&record, self.max_record_bytes)?;
             if (bytes > BATCH_BYTES && !batch.is_empty()) || batch.len() == BATCH_RECORDS {

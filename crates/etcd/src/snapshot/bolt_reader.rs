@@ -132,7 +132,9 @@ impl<R: Read + Seek> Database<R> {
         let page_size = u64::from(self.meta.page_size);
         let start = id * page_size;
         let mut header = self.read(start..start + HEADER_BYTES as u64)?;
-        let (own_id, _, further) = (header.get_u64_le(), header.get_u32_le(), header.get_u32_le());
+        let own_id = header.get_u64_le();
+        let _ = header.get_u32_le();
+        let further = header.get_u32_le();
         let pages = 1 + u64::from(further);
         if own_id != id || pages > self.meta.pages - id {
             return Err(MISSING);
@@ -148,12 +150,15 @@ impl<R: Read + Seek> Database<R> {
             if start + length <= page.end { Ok(start..start + length) } else { Err(OUTSIDE) }
         };
         let mut header = self.read(within(page.start, HEADER_BYTES as u64)?)?;
-        let (_, kind, count) = (header.get_u64_le(), header.get_u16_le(), header.get_u16_le());
+        let _ = header.get_u64_le();
+        let kind = header.get_u16_le();
+        let count = header.get_u16_le();
         if kind != BRANCH && kind != LEAF {
             return Err(Error::Damaged("a tree contains a page of the wrong type"));
         }
         let table = within(page.start + HEADER_BYTES as u64, u64::from(count) * ELEMENT_BYTES as u64)?;
-        let (mut bytes, mut used_until) = (self.read(table.clone())?, table.end);
+        let mut bytes = self.read(table.clone())?;
+        let mut used_until = table.end;
         let element = |start: u64| {
             if kind == BRANCH {
                 bytes.advance(8);

@@ -34,7 +34,8 @@ impl<W: Write> Pages<W> {
 
     /// Writes a page, which takes the room of several if it must. Returns its id.
     pub(super) fn page(&mut self, kind: u16, elements: u16, contents: &[u8]) -> io::Result<u64> {
-        let (id, pages) = (self.next_id, (HEADER_BYTES + contents.len()).div_ceil(self.page_size));
+        let id = self.next_id;
+        let pages = (HEADER_BYTES + contents.len()).div_ceil(self.page_size);
         let mut page = pages::header(id, kind, elements, pages as u32 - 1);
         page.extend_from_slice(contents);
         page.resize(pages * self.page_size, 0);
@@ -92,7 +93,8 @@ impl<W: Write> Pages<W> {
     }
 
     fn node(&mut self, height: usize, entries: &[Entry], flags: u32) -> io::Result<u64> {
-        let (mut elements, mut data) = (Vec::new(), Vec::new());
+        let mut elements = Vec::new();
+        let mut data = Vec::new();
         for (index, (key, value)) in entries.iter().enumerate() {
             let distance = ((entries.len() - index) * ELEMENT_BYTES + data.len()) as u32;
             data.extend_from_slice(key);

@@ -49,7 +49,8 @@ impl<R: Read + Seek> Reader<R> {
         }
         let mut open =
             |name| found.remove(name).map_or(Ok(Cursor::default()), |value| database.bucket(value));
-        let (meta, auth) = (open(META)?, open(AUTH)?);
+        let meta = open(META)?;
+        let auth = open(AUTH)?;
         let buckets = [KEYS, LEASES, USERS, ROLES].into_iter().map(|name| Ok((name, open(name)?)));
         let buckets = buckets.collect::<Result<_, Error>>()?;
         let totals = read_totals(&mut database, meta, auth)?;
@@ -103,7 +104,8 @@ impl<R: Read + Seek> Iterator for Reader<R> {
 }
 
 fn verify(input: &mut (impl Read + Seek), mut length: u64) -> Result<(), Error> {
-    let (mut hash, mut buffer) = (Sha256::new(), vec![0; length.min(1 << 16) as usize]);
+    let mut hash = Sha256::new();
+    let mut buffer = vec![0; length.min(1 << 16) as usize];
     input.rewind()?;
     while length > 0 {
         let piece = &mut buffer[..length.min(1 << 16) as usize];

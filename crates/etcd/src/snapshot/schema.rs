@@ -62,7 +62,9 @@ pub(super) fn encode_role((name, role): (&str, &Role)) -> Entry {
 /// The revision, the index within it, and whether it is that of a deletion.
 pub(super) fn decode_revision(mut bytes: &[u8]) -> Result<(i64, u64, bool), Error> {
     if matches!(bytes.get(17..), Some(b"" | b"t")) {
-        let (revision, separator, index) = (bytes.get_i64(), bytes.get_u8(), bytes.get_u64());
+        let revision = bytes.get_i64();
+        let separator = bytes.get_u8();
+        let index = bytes.get_u64();
         if revision >= 0 && separator == b'_' {
             return Ok((revision, index, !bytes.is_empty()));
         }

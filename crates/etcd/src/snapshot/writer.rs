@@ -57,7 +57,8 @@ impl<'a> Writer<'a> {
 
 /// Returns the id of the page that lists the buckets.
 fn write_buckets(keyspace: &Keyspace, pages: &mut Pages<impl Write>) -> io::Result<u64> {
-    let (store, auth) = (keyspace.store(), keyspace.auth());
+    let store = keyspace.store();
+    let auth = keyspace.auth();
     let entry = |key: &[u8], value: &[u8]| -> Entry { (key.to_vec(), value.to_vec()) };
     // Ids are sorted as if they had no sign.
     let leases = |are_negative| keyspace.leases().iter().filter(move |(id, _)| (*id < 0) == are_negative);

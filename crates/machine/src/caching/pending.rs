@@ -64,7 +64,9 @@ impl PendingWrites {
     /// Adds requests. Before they are proposed, all caches must drop the paths that their touches affect. A request that
     /// will be refused for lack of a right touches nothing, so it can neither empty caches nor find out what they hold.
     pub fn add(&mut self, state: &State, requests: &[Request]) -> Footprint {
-        let (mut footprint, mut seen, mut attempts) = (Footprint::default(), BTreeSet::new(), Vec::new());
+        let mut footprint = Footprint::default();
+        let mut seen = BTreeSet::new();
+        let mut attempts = Vec::new();
         for request in requests {
             let session = session_of(request);
             footprint.sessions.extend(session);

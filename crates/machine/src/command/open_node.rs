@@ -156,7 +156,8 @@ impl OpenNode {
         if self.path.is_below(&directory.path) {
             return Ok(());
         }
-        let (path, directory) = (self.path.clone(), directory.path.clone());
+        let path = self.path.clone();
+        let directory = directory.path.clone();
         Err(Refusal::Invalid(Invalid::NotWithin { path, directory, within }))
     }
 
@@ -247,7 +248,8 @@ impl Definition for RevokeHandle {
     }
 
     fn apply(self, Context { state, events, .. }: Context<'_>) -> Outcome {
-        let (session, handle) = (self.session, self.handle);
+        let session = self.session;
+        let handle = self.handle;
         let found = Arc::clone(state.handles.find(session, handle)?);
         if !state.allows(session, &found) {
             state.revoke_handle((session, handle), events);

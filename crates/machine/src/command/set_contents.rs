@@ -54,7 +54,8 @@ impl Definition for SetContents {
 impl SetContents {
     /// A restore also writes a file, outside any request.
     pub(crate) fn write(self, state: &mut State, events: &mut Vec<Event>) -> Outcome {
-        let (claim_for, tree) = (state.tree.claims(), &mut state.tree);
+        let claim_for = state.tree.claims();
+        let tree = &mut state.tree;
         if self.contents.len() > MAX_CONTENTS_BYTES {
             return Err(Refusal::TooLarge {
                 path: self.path,
@@ -70,7 +71,8 @@ impl SetContents {
         let coordinates = node.ephemeral.is_some() || state.locks.table.contains_key(&node.instance);
         let claim = claim_for(&self.path, coordinates);
         let kind = Kind::File(self.contents.into());
-        let (before, after) = (Usage::of(&node.kind), Usage::of(&kind));
+        let before = Usage::of(&node.kind);
+        let after = Usage::of(&kind);
         let is_of_health = LazyCell::new(|| only_changes_health(&self.path, &node.kind, &kind));
         if let Err(refusal) = tree.quotas.check(&self.path, claim, before, after) {
             if !state.rules.has_vital_writes() || !*is_of_health {

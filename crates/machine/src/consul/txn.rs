@@ -45,11 +45,13 @@ impl Table {
             return Err(Error::TooLarge);
         }
         // A step that fails changes nothing, so a single one needs no copy.
-        let (before, known) = ((steps.len() > 1).then(|| self.keys.clone()), changed.len());
+        let before = (steps.len() > 1).then(|| self.keys.clone());
+        let known = changed.len();
         let mut txn = Txn { table: self, limits, changed, results: Vec::new() };
         let failures =
             steps.into_iter().enumerate().filter_map(|(at, step)| Some((at, txn.take(at, step).err()?)));
-        let (failures, results) = (Vec::from_iter(failures), txn.results);
+        let failures = Vec::from_iter(failures);
+        let results = txn.results;
         if failures.is_empty() {
             self.revision += u64::from(changed.len() > known);
             return Ok(Reply::Entries(results));
@@ -70,8 +72,8 @@ impl Table {
 
 impl Txn<'_> {
     fn take(&mut self, at: usize, step: Step) -> Result<(), Error> {
-        let (key, right) =
-            (Arc::clone(&step.key), if step.verb.writes() { Right::Write } else { Right::Read });
+        let key = Arc::clone(&step.key);
+        let right = if step.verb.writes() { Right::Write } else { Right::Read };
         if step.verb != Verb::GetTree && !self.limits.may(&key, right) {
             return Err(Error::Denied);
         }
@@ -99,7 +101,8 @@ impl Txn<'_> {
 
     /// Whether the key is as the step expects.
     fn holds(&self, step: &Step, found: Option<&Entry>) -> Result<bool, Error> {
-        let (modified, holder) = (found.map(|entry| entry.modified), found.and_then(|entry| entry.session));
+        let modified = found.map(|entry| entry.modified);
+        let holder = found.and_then(|entry| entry.session);
         Ok(match step.verb {
             Verb::Set | Verb::Delete | Verb::DeleteTree | Verb::GetOrEmpty | Verb::GetTree => true,
             Verb::Cas(index) => modified.unwrap_or(0) == index,
@@ -128,7 +131,8 @@ impl Txn<'_> {
         found: Option<Arc<Entry>>,
         session: Option<Uuid>,
     ) -> Result<Arc<Entry>, Error> {
-        let (Step { key, value, flags, verb }, modified) = (step, self.table.revision + 1);
+        let Step { key, value, flags, verb } = step;
+        let modified = self.table.revision + 1;
         let (created, lock_index, holder) = match &found {
             Some(old) if (&old.value, old.flags, old.session) == (&value, flags, session) => {
                 return Ok(Arc::clone(old));

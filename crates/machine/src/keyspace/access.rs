@@ -40,7 +40,8 @@ impl<'a> Access<'a> {
         token: Option<&'a Token>,
         acls_allow: impl FnOnce() -> bool,
     ) -> Result<Access<'a>, Error> {
-        let (auth, everything) = (&keyspace.auth, Access { keyspace, user: None });
+        let auth = &keyspace.auth;
+        let everything = Access { keyspace, user: None };
         if principal.is_superuser() {
             return Ok(everything);
         }

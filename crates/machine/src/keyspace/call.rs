@@ -338,7 +338,8 @@ impl Keyspace {
         around: &Surroundings<'_>,
         context: &mut Context<'_>,
     ) -> Result<Applied, Error> {
-        let (mut reply, now_ms) = (Reply::Done, around.now_ms);
+        let mut reply = Reply::Done;
+        let now_ms = around.now_ms;
         match operation {
             Operation::Step(step) => {
                 self.check(&step, context)?;
@@ -399,7 +400,8 @@ impl Keyspace {
         around: &Surroundings<'_>,
         events: &mut Vec<KeyEvent>,
     ) {
-        let (now_ms, embargoes) = (around.now_ms, around.sharing.embargoes);
+        let now_ms = around.now_ms;
+        let embargoes = around.sharing.embargoes;
         if let Some(import) = self.import {
             if now_ms.saturating_sub(import.last_step_ms) >= IMPORT_SILENCE_MS {
                 self.clear();

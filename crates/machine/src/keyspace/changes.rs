@@ -77,8 +77,9 @@ pub fn condensed(
         return changes;
     }
     let put = |change: &Change| if let Change::Put(key, ..) = change { Some(key.clone()) } else { None };
-    let (puts, mut ranges, mut rest) =
-        (BTreeSet::from_iter(changes.iter().filter_map(put)), Vec::new(), &changes[..]);
+    let puts = BTreeSet::from_iter(changes.iter().filter_map(put));
+    let mut ranges = Vec::new();
+    let mut rest = &changes[..];
     while let Some(first) = rest.first() {
         let length = first.deleted().map_or(1, |start| {
             let end = puts.range(start.clone()..).next().cloned().unwrap_or(Bytes::from_static(&[0]));

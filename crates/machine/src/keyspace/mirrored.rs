@@ -97,10 +97,12 @@ impl Keyspace {
     /// as long as their new source has them, and others for one more time to live.
     pub(crate) fn hand_over(&mut self, range: &KeyRange, now_ms: u64, events: &mut Vec<KeyEvent>) {
         let leases = self.store.scan(range, self.store.revision).flatten().map(|version| version.lease);
-        let (leases, mut mirrored): (BTreeSet<i64>, _) = (leases.collect(), Vec::new());
+        let leases: BTreeSet<i64> = leases.collect();
+        let mut mirrored = Vec::new();
         self.store.begin();
         for lease in leases.into_iter().filter(|lease| *lease != 0) {
-            let (ttl, mut successor) = (self.ttl_to_mirror(lease).unwrap_or(0), None);
+            let ttl = self.ttl_to_mirror(lease).unwrap_or(0);
+            let mut successor = None;
             let versions = self.store.keys_of_lease(lease).filter_map(|key| self.store.get(key));
             for (key, value) in versions.map(|it| (it.key.clone(), it.value.clone())).collect::<Vec<_>>() {
                 if range.contains(&key) {

@@ -143,7 +143,8 @@ impl Store {
             }
             () => usize::MAX,
         };
-        let (mut versions, mut count) = (Vec::new(), 0);
+        let mut versions = Vec::new();
+        let mut count = 0;
         for (seen, version) in self.scan(&query.range, revision).enumerate() {
             if seen >= most_keys {
                 return None;

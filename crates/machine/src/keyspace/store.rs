@@ -493,7 +493,8 @@ impl Counted for Key {
 
 impl Key {
     fn of(newest: Arc<Version>, position: u64) -> Key {
-        let (revision, is_live) = (newest.revision, !newest.is_deletion());
+        let revision = newest.revision;
+        let is_live = !newest.is_deletion();
         Key { newest, revision, is_live, position, base: None, shortcut: position, shortcut_uses: 0 }
     }
 
@@ -504,7 +505,8 @@ impl Key {
         position: u64,
         first: u64,
     ) -> (Logged, Option<Arc<Version>>) {
-        let (shortcut, uses) = (self.shortcut, self.shortcut_uses);
+        let shortcut = self.shortcut;
+        let uses = self.shortcut_uses;
         let logged = Logged { version: Arc::clone(&version), previous: self.position, shortcut };
         let old = std::mem::replace(self, Key::of(version, position));
         self.base = if old.position < first { Some(Arc::clone(&old.newest)) } else { old.base };

@@ -397,8 +397,8 @@ impl Keyspace {
         held: &[Option<bool>],
         context: &mut Context<'_>,
     ) -> Applied {
-        let (holds, Branches { then, otherwise, .. }) =
-            (held[index as usize] == Some(true), std::mem::take(&mut txn.0[index as usize]));
+        let holds = held[index as usize] == Some(true);
+        let Branches { then, otherwise, .. } = std::mem::take(&mut txn.0[index as usize]);
         let steps = (if holds { then } else { otherwise }).into_iter().map(|step| match step {
             Step::Nested(nested) => self.run(txn, nested, held, context),
             step => self.step(step, context),

@@ -57,8 +57,8 @@ impl State {
                 self.embargoes.shorten_on_keys(self.time_ms.saturating_add(HISTORY_DELAY_MS))
             }
             (None, Action::Add { cell, source, summary, now_ms }) => {
-                let (new, upstream) =
-                    (Mirror::new(id, target, cell, source, summary.history), summary.upstream.clone());
+                let new = Mirror::new(id, target, cell, source, summary.history);
+                let upstream = summary.upstream.clone();
                 let mirror = Mirror { current_ms: now_ms, upstream, ..new };
                 self.add_mirror(mirror, &summary, principal, events)?;
             }

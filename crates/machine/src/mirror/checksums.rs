@@ -20,7 +20,8 @@ fn bucket_of(item: &Item, buckets: usize) -> usize {
 }
 
 fn checksums(items: &[Item], buckets: usize) -> Vec<u64> {
-    let (mut sums, mut encoded) = (vec![0_u64; buckets], Vec::new());
+    let mut sums = vec![0_u64; buckets];
+    let mut encoded = Vec::new();
     for item in items {
         encoded.clear();
         item.encode(&mut encoded);
@@ -53,7 +54,8 @@ impl State {
     /// Turns the source's answer to the checksums of this state into the changes that the mirror needs.
     pub fn mirror_changes(&self, target: &Scope, differing: &[u32], answer: Difference) -> Difference {
         let items = self.items(target);
-        let (buckets, differing) = (buckets_for(&items), BTreeSet::from_iter(differing));
+        let buckets = buckets_for(&items);
+        let differing = BTreeSet::from_iter(differing);
         let doubtful =
             items.into_iter().filter(|item| differing.contains(&(bucket_of(item, buckets) as u32)));
         let mut own: BTreeMap<_, _> = doubtful.map(|item| (item.name, item.content)).collect();

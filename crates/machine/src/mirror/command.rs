@@ -102,8 +102,11 @@ impl Mirror {
         revision: u64,
         current_ms: u64,
     ) -> impl Iterator<Item = MirrorCommand> {
-        let (at, mut hasher, mut pieces) = (self.position(), XxHash3_64::new(), 0);
-        let (mut items, mut encoded) = (difference.items.into_iter(), Vec::new());
+        let at = self.position();
+        let mut hasher = XxHash3_64::new();
+        let mut pieces = 0;
+        let mut items = difference.items.into_iter();
+        let mut encoded = Vec::new();
         append(&difference.upstream, &mut encoded);
         let mut waiting = Some(encoded);
         std::iter::from_fn(move || {
@@ -115,7 +118,8 @@ impl Mirror {
             }
             waiting = (encoded.len() > PIECE_BYTES).then(|| encoded.split_off(PIECE_BYTES));
             hasher.write(&encoded);
-            let (index, bytes) = (pieces, Bytes::from(encoded));
+            let index = pieces;
+            let bytes = Bytes::from(encoded);
             pieces += 1;
             Some(self.command(match waiting {
                 Some(_) => Action::Stage { at, index, bytes },

@@ -15,7 +15,8 @@ impl State {
     }
 
     pub(super) fn record_holder(&mut self, cell: &str, holder: Option<&Holder>) {
-        let (path, mut encoded) = (Path::internal(&format!("{RECORDS}{cell}")), Vec::new());
+        let path = Path::internal(&format!("{RECORDS}{cell}"));
+        let mut encoded = Vec::new();
         if let Some(holder) = holder {
             append(holder, &mut encoded);
             self.write_internal(path, encoded.into());

@@ -56,8 +56,8 @@ impl State {
         if is_confirmed && self.rules.switches_mirrors() {
             mirror.confirmed_ms = self.time_ms;
         }
-        let (mut encoded, rest) =
-            (Vec::new(), (mirror.pause, mirror.past, mirror.confirmed_ms, mirror.own_until));
+        let mut encoded = Vec::new();
+        let rest = (mirror.pause, mirror.past, mirror.confirmed_ms, mirror.own_until);
         append(&mirror, &mut encoded);
         if rest != Default::default() {
             append(&rest, &mut encoded);

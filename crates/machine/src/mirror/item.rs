@@ -226,12 +226,13 @@ impl State {
         encoded: &[u8],
         purpose: Purpose,
     ) -> Result<u64, Refusal> {
-        let (known, copies) =
-            (difference.items.len(), if self.rules.limits_steps_by_memory() { 1 } else { 2 });
+        let known = difference.items.len();
+        let copies = if self.rules.limits_steps_by_memory() { 1 } else { 2 };
         difference.add_items(encoded)?;
         let stored = if matches!(target, Scope::Tree(_)) { NODE_BYTES } else { KEY_BYTES };
         let memory_of = |item: &mut Item| {
-            let (own, passing) = (self.value_of(target, item), PASSING_BYTES + item.name.len() as u64);
+            let own = self.value_of(target, item);
+            let passing = PASSING_BYTES + item.name.len() as u64;
             let added = stored + item.name.len() as u64 + copies * item.content_bytes();
             let is_kept = purpose == Purpose::Step && !item.is_deletion();
             match (item.value_mut(), own) {
@@ -272,7 +273,8 @@ impl State {
                 self.subtree(top).map(|(path, node)| Item::of_node(top, path, Some(node))).collect()
             }
             Scope::Keys(prefix) => {
-                let (store, range) = (self.keyspace.store(), range_of(prefix));
+                let store = self.keyspace.store();
+                let range = range_of(prefix);
                 store
                     .scan(&range, store.revision())
                     .flatten()

@@ -14,7 +14,8 @@ use crate::tree::quota::Usage;
 impl State {
     /// Refuses changes whose sum exceeds a quota. The states on the way may exceed it, because nobody sees them.
     pub(super) fn check_room_for_nodes(&self, top: &Path, items: &[Item]) -> Result<(), Refusal> {
-        let (mut before, mut after) = (Usage::default(), Usage::default());
+        let mut before = Usage::default();
+        let mut after = Usage::default();
         for item in items {
             before = self.node(&item.path_in(top)?).map_or(before, |old| before.plus(Usage::of(&old.kind)));
             after = after.plus(Usage { nodes: item.content.is_some().into(), bytes: item.content_bytes() });
@@ -91,7 +92,8 @@ impl State {
         if new.value == Value::Directory || (is_acl_new && new.value == old.value) {
             return Ok(());
         }
-        let (kind, revision) = (kind_of(new.value), self.tree.revisions.stamp());
+        let kind = kind_of(new.value);
+        let revision = self.tree.revisions.stamp();
         let before = Usage::of(&self.tree.find(&path)?.kind);
         self.tree.quotas.count(&path, before, Usage::of(&kind));
         let node = self.tree.node_mut(&path).ok_or_else(malformed)?;

@@ -52,7 +52,8 @@ impl State {
     ) -> Result<Difference, Rejection> {
         let pieces: Option<Vec<_>> =
             (0..pieces).map(|index| self.piece(id, index)).chain([Some(rest)]).collect();
-        let (pieces, mut hasher) = (pieces.ok_or(Rejection::MirrorOvertaken)?, XxHash3_64::new());
+        let pieces = pieces.ok_or(Rejection::MirrorOvertaken)?;
+        let mut hasher = XxHash3_64::new();
         pieces.iter().for_each(|piece| hasher.write(piece));
         if hasher.finish() != checksum {
             return Err(Rejection::MirrorOvertaken);
@@ -81,7 +82,8 @@ fn whole_bytes(piece: &[u8], is_first: bool) -> Result<usize, Refusal> {
 /// The values of the last piece are copied, because most steps have no other, and a small value would keep all of it.
 pub(super) fn decode(pieces: &[Bytes]) -> Result<Difference, Refusal> {
     let (upstream, mut skipped) = upstream_of(pieces.first().ok_or_else(malformed)?)?;
-    let (mut difference, mut begun) = (Difference::new(Vec::new(), upstream), Vec::new());
+    let mut difference = Difference::new(Vec::new(), upstream);
+    let mut begun = Vec::new();
     for (index, piece) in pieces.iter().enumerate() {
         let piece = piece.slice(std::mem::take(&mut skipped)..);
         if begun.is_empty() && index + 1 < pieces.len() {

@@ -165,7 +165,8 @@ impl Cursor {
 
     fn changed_nodes(&self, state: &State, top: &Path) -> Result<Vec<Item>, SourceError> {
         let version = |node: &Node| (node.instance, node.content_generation, node.acl_generation);
-        let (permissions, mut items) = (state.permissions(&self.principal), Vec::new());
+        let permissions = state.permissions(&self.principal);
+        let mut items = Vec::new();
         for change in self.nodes.diff(&state.tree.nodes) {
             let (path, node, exists) = match change {
                 DiffItem::Update { old, new } if version(old.1) == version(new.1) => continue,
@@ -186,7 +187,8 @@ impl Cursor {
     }
 
     fn changed_keys(&self, state: &State, prefix: &Bytes) -> Result<Vec<Item>, SourceError> {
-        let (store, next) = (state.keyspace.store(), self.revision as i64 + 1);
+        let store = state.keyspace.store();
+        let next = self.revision as i64 + 1;
         if !(store.compacted()..=store.revision() + 1).contains(&next) {
             return Err(SourceError::Compacted);
         }

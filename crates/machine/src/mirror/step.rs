@@ -36,7 +36,8 @@ impl State {
                 let difference = self.assemble(mirror.id, pieces, rest, checksum)?;
                 self.check_mirror_step(&mirror, &difference)?;
                 self.write_items(&mirror.target, difference.items, events, effects)?;
-                let (revision, upstream) = (Some(revision), difference.upstream);
+                let revision = Some(revision);
+                let upstream = difference.upstream;
                 self.save_mirror(Mirror { revision, current_ms, upstream, trouble: String::new(), ..mirror });
             }
             Action::Report { at, mut trouble, stops } if is_at(at) => {
@@ -132,7 +133,8 @@ impl State {
             }
             _ if would_be <= allowed => Ok(()),
             _ => {
-                let (path, directory) = (Path::root(), Path::root());
+                let path = Path::root();
+                let directory = Path::root();
                 Err(Refusal::QuotaExceeded { path, directory, what: QuotaKind::Bytes, would_be, allowed })
             }
         }
@@ -173,7 +175,8 @@ impl State {
         events: &mut Vec<Event>,
         change: impl FnOnce(&mut State, &mut Vec<Event>) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
-        let (before, seen) = (self.clone(), events.len());
+        let before = self.clone();
+        let seen = events.len();
         change(self, events).inspect_err(|_| {
             *self = before;
             events.truncate(seen);

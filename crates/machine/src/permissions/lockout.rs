@@ -32,7 +32,8 @@ impl Permissions<'_> {
         if after.leads_to_somebody(&names.change_acl) {
             return Ok(());
         }
-        let (path, acl) = (path.clone(), names.change_acl.to_string());
+        let path = path.clone();
+        let acl = names.change_acl.to_string();
         Err(Refusal::Invalid(Invalid::NobodyLeft { path, acl }))
     }
 }
@@ -48,7 +49,8 @@ struct ChangedState<'a> {
 impl<'a> ChangedState<'a> {
     /// Whether an ACL lists somebody, or somebody may write its file, directly or after changing other ACLs.
     fn leads_to_somebody(&self, acl: &'a str) -> bool {
-        let (mut acls, mut looked_at) = (vec![acl], 0);
+        let mut acls = vec![acl];
+        let mut looked_at = 0;
         while looked_at < acls.len().min(MAX_ACLS) {
             let acl = acls[looked_at];
             if self.allows_anybody(acl) {

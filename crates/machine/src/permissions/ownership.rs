@@ -147,7 +147,8 @@ impl State {
         let is_ordinary = matches!(usage, Use::Change | Use::CreateSpecial | Use::OpenToSetAcl);
         let mount = (!is_ordinary).then(|| self.cell_map.live_mounts().find(is_hit)).flatten();
         let Some(mount) = mount else { return check_owned(self, path, Extent::Node) };
-        let (top, is_spread) = (mount.path.abridged(), mount.cells.len() > 1);
+        let top = mount.path.abridged();
+        let is_spread = mount.cells.len() > 1;
         let is_closed = mount.state == MountState::Closed;
         let is_filled = || self.node(path).is_some_and(|node| node.kind != Kind::Directory { children: 0 });
         match usage {
@@ -177,7 +178,8 @@ fn wrong_cell(why: String) -> Rejection {
 }
 
 fn spread(Mount { path, cells, .. }: &Mount) -> Rejection {
-    let (path, cells) = (path.abridged(), cells.join(", "));
+    let path = path.abridged();
+    let cells = cells.join(", ");
     wrong_cell(format!(
         "the children of {path} are stored in {cells}; use a client that follows mounts, or ask each cell for \
          /ls/_part{path}"

@@ -53,7 +53,8 @@ impl State {
     /// Adds to the list, because emptying it may be the accident that the restore undoes.
     fn revoke_again(&mut self, later: &Bytes) {
         let own = self.tree.contents(&revoked_tokens()).map(|file| text_lines(&file.contents));
-        let (own, mut added) = (own.unwrap_or_default(), text_lines(later));
+        let own = own.unwrap_or_default();
+        let mut added = text_lines(later);
         let known = BTreeSet::from_iter(&own);
         added.retain(|line| !known.contains(line));
         if added.is_empty() {
@@ -64,7 +65,8 @@ impl State {
         let contents = if both.len() <= MAX_CONTENTS_BYTES { both } else { later.clone() };
         let write = SetContents { path: revoked_tokens(), contents, if_generation: None, parents: true };
         // The later state had room for it.
-        let (capacity, acl) = (self.tree.quotas.capacity.take(), Path::internal(ACL_DIRECTORY));
+        let capacity = self.tree.quotas.capacity.take();
+        let acl = Path::internal(ACL_DIRECTORY);
         let quota = self.quota(&acl).ok().filter(|quota| *quota != Quota::default());
         if quota.is_some() {
             let _ = self.tree.set_quota(acl.clone(), Quota::default());

@@ -79,7 +79,9 @@ impl Keys {
 
     fn new(most: usize, most_bytes: u64, retention_ms: u64) -> Keys {
         let room = SharedLimit { most: most_bytes, share: KEYS_SHARE_BYTES, reserve: most_bytes / 4 };
-        let (kept, by_expiry, owners) = (OrdMap::new(), OrdSet::new(), Shares::default());
+        let kept = OrdMap::new();
+        let by_expiry = OrdSet::new();
+        let owners = Shares::default();
         Keys { kept, by_expiry, owners, most, room, retention_ms }
     }
 

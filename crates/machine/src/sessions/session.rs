@@ -192,7 +192,8 @@ pub(crate) struct Sessions {
 impl Sessions {
     /// Opens a session and returns its id.
     pub(crate) fn open(&mut self, session: Session, rules: Rules) -> Result<SessionId, Refusal> {
-        let (own, all) = (self.openers.of(&session.principal), self.sessions.len() as u64);
+        let own = self.openers.of(&session.principal);
+        let all = self.sessions.len() as u64;
         if !session_limit(rules).admits(own, all) {
             return Err(Refusal::TooManySessions { sessions: all });
         }
@@ -294,7 +295,8 @@ impl Sessions {
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
         };
-        let (more, bytes) = (parts(&outcome), bytes_of(&outcome));
+        let more = parts(&outcome);
+        let bytes = bytes_of(&outcome);
         session.highest = session.highest.max(number);
         // There is an old answer only if copies are done again: see [`Bug::NoDedup`].
         let old = self.answers.insert(id, number, outcome);
@@ -322,7 +324,8 @@ impl Sessions {
 
     /// Removes the answers of a session up to a number, and returns how many there were, and their size.
     fn forget_answers(&mut self, id: SessionId, up_to: u64) -> (u32, u64) {
-        let (before, bytes) = (self.answers.len(), self.bytes);
+        let before = self.answers.len();
+        let bytes = self.bytes;
         self.answers.remove_up_to(id, up_to, |old| {
             self.parts -= parts(old);
             self.bytes -= bytes_of(old);

@@ -115,7 +115,8 @@ impl State {
 
     /// Puts a handle at the end of the queue, and tells the holders that somebody waits (guarantee E-1).
     pub(crate) fn enqueue(&mut self, who: HandleKey, handle: &Handle, shared: bool, events: &mut Vec<Event>) {
-        let (now_ms, (session, id)) = (self.time_ms, who);
+        let now_ms = self.time_ms;
+        let (session, id) = who;
         self.locks.tickets += 1;
         let ticket = self.locks.tickets;
         let lock = self.locks.entry(&handle.path, handle.instance);

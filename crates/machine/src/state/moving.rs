@@ -54,7 +54,8 @@ impl State {
     /// Refuses to pass a call on to etcd, if the cell would refuse it because of another cell (guarantee M-4).
     #[doc(hidden)]
     pub fn permit_passing_on(&self, operation: &Operation) -> Result<(), Error> {
-        let (embargoes, is_fenced) = (&self.embargoes, self.is_fenced());
+        let embargoes = &self.embargoes;
+        let is_fenced = self.is_fenced();
         self.keyspace.respect_other_cells(
             operation,
             &Sharing { rules: self.rules, mirrors: &self.mirrors, is_fenced, embargoes },

@@ -214,7 +214,8 @@ impl Tree {
     /// Sets the ACL names of a node, and returns the node and the revision.
     pub(crate) fn set_acl(&mut self, path: &Path, names: AclNames) -> Result<(&Node, u64), Refusal> {
         let node = self.nodes.get_mut(path).ok_or_else(|| Refusal::NotFound { path: path.clone() })?;
-        let (node, revision) = (Arc::make_mut(node), self.revisions.stamp());
+        let node = Arc::make_mut(node);
+        let revision = self.revisions.stamp();
         self.guarded -= u64::from(node.is_guarded());
         node.acl = Arc::new(names);
         self.guarded += u64::from(node.is_guarded());

@@ -82,7 +82,8 @@ pub(crate) async fn run(client: &Client, store: &Store, authority: &Authority, m
     let counting = async {
         let mut told = Vec::new();
         loop {
-            let (table, now) = (Arc::clone(&catalogs.borrow().table), time_of_day());
+            let table = Arc::clone(&catalogs.borrow().table);
+            let now = time_of_day();
             let is_missing = |host: &&String| {
                 store
                     .certificates
@@ -153,9 +154,11 @@ async fn order(orderer: &Orderer<'_>, catalogs: &Catalogs) -> Result<Infallible,
     }
     orderer.store.has_foreign_account.store(false, Relaxed);
     tracing::info!("this proxy orders the certificates");
-    let (turns, mut steps, mut busy) =
-        (Semaphore::new(CONCURRENT_STEPS), FuturesUnordered::new(), HashSet::new());
-    let (mut next_tick, none) = (Instant::now(), Record::default());
+    let turns = Semaphore::new(CONCURRENT_STEPS);
+    let mut steps = FuturesUnordered::new();
+    let mut busy = HashSet::new();
+    let mut next_tick = Instant::now();
+    let none = Record::default();
     loop {
         tokio::select! {
             Some(done) = steps.next() => {
@@ -165,8 +168,8 @@ async fn order(orderer: &Orderer<'_>, catalogs: &Catalogs) -> Result<Infallible,
             }
             () = tokio::time::sleep_until(next_tick) => next_tick = Instant::now() + TICK,
         }
-        let (listed, records) =
-            (hosts(&Arc::clone(&catalogs.borrow().table)), orderer.store.records.load_full());
+        let listed = hosts(&Arc::clone(&catalogs.borrow().table));
+        let records = orderer.store.records.load_full();
         let others = records.iter().filter(|(name, it)| {
             !listed.contains(name_in(name)) && (it.renewal.is_some() || it.certificate.is_none())
         });

@@ -223,8 +223,8 @@ impl Orderer<'_> {
     }
 
     async fn place(&self, account: &Account, host: &str, record: &mut Record) -> Result<(), Trouble> {
-        let (names, key) =
-            ([Identifier::Dns(host.to_owned())], self.store.key.seal(&KeyPair::generate()?.serialize_der())?);
+        let names = [Identifier::Dns(host.to_owned())];
+        let key = self.store.key.seal(&KeyPair::generate()?.serialize_der())?;
         let is_own = record.renewal.as_ref().is_some_and(|it| it.authority == self.directory());
         let replacing = match record.certificate.as_ref().filter(|_| is_own).and_then(identifier) {
             Some(previous) => Some(account.new_order(&NewOrder::new(&names).replaces(previous)).await),
@@ -238,8 +238,9 @@ impl Orderer<'_> {
             Some(order) => order?,
         };
         tracing::info!(host, "ordered a certificate");
-        let (authority, url, placed_at) =
-            (self.directory().to_owned(), order.url().to_owned(), self.authority.now());
+        let authority = self.directory().to_owned();
+        let url = order.url().to_owned();
+        let placed_at = self.authority.now();
         record.order = Some(internal::Order { authority, url, placed_at, key, challenge: None });
         Ok(())
     }
@@ -309,7 +310,8 @@ impl Orderer<'_> {
 
 /// The challenge goes into the record first. Only the next step, which finds it there, asks the authority to validate it.
 async fn prove(order: &mut Order, published: &mut Option<Challenge>) -> Result<(), Trouble> {
-    let (has_failed, problem) = (order.state().status == OrderStatus::Invalid, order.state().error.clone());
+    let has_failed = order.state().status == OrderStatus::Invalid;
+    let problem = order.state().error.clone();
     if let Some(mut authorization) = order.authorizations().next().await.transpose()? {
         if let Some(problem) =
             authorization.challenges.iter().find_map(|it| it.error.as_ref()).filter(|_| has_failed)

@@ -295,7 +295,8 @@ impl ConnectionState {
 
     /// A request ended, by an answer or because the client gave it up.
     pub(crate) fn end(&self, answered: bool) {
-        let (in_flight, now) = (self.in_flight.fetch_sub(1, Relaxed), self.clock.now());
+        let in_flight = self.in_flight.fetch_sub(1, Relaxed);
+        let now = self.clock.now();
         self.idle_since.store(now.nanos(), Relaxed);
         if answered {
             return;
@@ -387,7 +388,8 @@ impl ConnectionState {
     pub(crate) fn overdue(&self, times: &Times) -> Option<Overdue> {
         let now = self.clock.now();
         let longer_than = |since: u64, limit: Duration| now.since(Time::from_nanos(since)) > limit;
-        let (head_since, idle_since) = (self.head_since.load(Relaxed), self.idle_since.load(Relaxed));
+        let head_since = self.head_since.load(Relaxed);
+        let idle_since = self.idle_since.load(Relaxed);
         let blocked = self.blocked.load(Relaxed);
         let stall = match self.stall_limit.load(Relaxed) {
             0 => times.stream_idle,

@@ -75,7 +75,8 @@ pub(crate) fn header(version: ProxyProtocol, Ends { client, server }: Ends) -> V
             (format!("TCP4 {from} {to}"), TCP_OVER_IPV4, [from.octets(), to.octets()].concat())
         }
         (from, to) => {
-            let (from, to) = (as_v6(from), as_v6(to));
+            let from = as_v6(from);
+            let to = as_v6(to);
             (format!("TCP6 {from} {to}"), TCP_OVER_IPV6, [from.octets(), to.octets()].concat())
         }
     };

@@ -283,7 +283,8 @@ impl Head {
         }
         let end = line.iter().position(|byte| matches!(byte, b':' | b' ' | b'\t'));
         let colon = end.filter(|end| *end > 0 && line[*end] == b':').ok_or(FramingError::NoHeader)?;
-        let (name, value) = (&line[..colon], &line[colon + 1..]);
+        let name = &line[..colon];
+        let value = &line[colon + 1..];
         if name.eq_ignore_ascii_case(b"content-length") {
             self.read_length(value.trim_ascii())?;
         } else if name.eq_ignore_ascii_case(b"transfer-encoding") {

@@ -37,7 +37,9 @@ pub(super) async fn admit(
     (head, host, caller): (&request::Parts, &Host, &Caller<'_>),
     in_flight: &mut InFlight,
 ) -> Result<Verdict, ErrorResponse> {
-    let (shared, written, mut vouched) = (&client.worker.shared, &route.written, HeaderMap::new());
+    let shared = &client.worker.shared;
+    let written = &route.written;
+    let mut vouched = HeaderMap::new();
     if !written.admits(caller.address) {
         return Err(ErrorResponse::new(StatusCode::FORBIDDEN, "your address may not use this route"));
     }

@@ -33,10 +33,8 @@ pub(super) fn remember(
         return;
     }
     let kept = [&answered].into_iter().chain(asked.iter().filter(|token| !is_own(token))).take(MAX_TOKENS);
-    let (value, secure) = (
-        Vec::from_iter(kept.map(|token| format!("{token:016x}"))).join("."),
-        if is_secure { "; Secure" } else { "" },
-    );
+    let value = Vec::from_iter(kept.map(|token| format!("{token:016x}"))).join(".");
+    let secure = if is_secure { "; Secure" } else { "" };
     if let Ok(cookie) = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{secure}").try_into() {
         headers.append(SET_COOKIE, cookie);
     }

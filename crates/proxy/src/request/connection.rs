@@ -145,7 +145,8 @@ async fn speaks_no_tls(tcp: &TcpStream) -> bool {
 
 async fn serve_http1(stream: ClientStream, client: Client) -> Option<Overdue> {
     let client = Arc::new(client);
-    let (state, settings) = (&client.state, &client.worker.shared.settings);
+    let state = &client.state;
+    let settings = &client.worker.shared.settings;
     // A little more than the limit of the parser, so that the parser's answer, which is better, comes first.
     let mut stream = stream.with_validator(Validator::new(settings.limits.head_bytes + 1_024));
     loop {
@@ -173,7 +174,8 @@ async fn serve_requests(
     stream: ClientStream,
     client: &Arc<Client>,
 ) -> ControlFlow<Option<Overdue>, ClientStream> {
-    let (state, shared) = (&client.state, &client.worker.shared);
+    let state = &client.state;
+    let shared = &client.worker.shared;
     let limits = shared.settings.limits;
     let mut http = http1::Builder::new();
     http.max_header_size(limits.head_bytes)

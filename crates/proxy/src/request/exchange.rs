@@ -59,12 +59,15 @@ pub(crate) fn handle(
     async move {
         let present = PresentHeaders::among(&head.headers);
         let grpc = head::is_grpc(&head.headers, present);
-        let (version, begun) = (head.version, Instant::now());
+        let version = head.version;
+        let begun = Instant::now();
         in_flight
             .entry
             .iter_mut()
             .for_each(|entry| entry.request = Some(access_log::Request::of(&head, client.tls)));
-        let (mut matched, mut caller, mut accepts_gzip) = (None, None, false);
+        let mut matched = None;
+        let mut caller = None;
+        let mut accepts_gzip = false;
         let own_answer = 'own: {
             let checked = || Ok(head::check(&head, &mut client.host.lock())?);
             let host = match framing_error.map_or_else(checked, |error| Err(ErrorResponse::from(error))) {
@@ -100,7 +103,8 @@ pub(crate) fn handle(
                 break 'own Err(error);
             }
             accepts_gzip = route.written.compress && compression::is_accepted(&head);
-            let (mut vouched, mut cookies) = (None, Vec::new());
+            let mut vouched = None;
+            let mut cookies = Vec::new();
             if route.is_guarded() {
                 match Box::pin(admission::admit(&client, route, (&head, &host, caller), &mut in_flight)).await
                 {
@@ -281,7 +285,8 @@ fn prepare<'a>(
 ) -> Prepared<'a> {
     let shared = &client.worker.shared;
     let limits = &shared.settings.limits;
-    let (protocol, expects) = (head::upgrade(head, present), head::expects_continue(head, present));
+    let protocol = head::upgrade(head, present);
+    let expects = head::expects_continue(head, present);
     let mut forwarded = head::prepare(head, present, &host, caller.origin());
     if let Some(subject) = &client.subject {
         head.headers.insert(CLIENT_SUBJECT, subject.clone());

@@ -37,7 +37,8 @@ pub(crate) async fn serve(
     ends: Ends,
     tls: Option<TlsAcceptor>,
 ) {
-    let (shared, counts) = (&worker.shared, worker.counts());
+    let shared = &worker.shared;
+    let counts = worker.counts();
     let mut entry = shared.access_log.as_ref().map(|_| Entry::begin(ends.client.ip()));
     entry
         .iter_mut()
@@ -110,7 +111,8 @@ async fn connect(
 ) -> Option<(ActiveCall, Stream)> {
     let shared = &worker.shared;
     let preamble = shared.options.send_proxy_protocol.map(|version| proxy_protocol::header(version, ends));
-    let (mut tried, mut tries): (Vec<Arc<str>>, _) = (Vec::new(), 0);
+    let mut tried: Vec<Arc<str>> = Vec::new();
+    let mut tries = 0;
     directory.budget.earn(shared.clock.now());
     loop {
         let now = shared.clock.now();

@@ -60,7 +60,8 @@ impl ActiveRoute {
         let candidates =
             || self.targets.iter().filter(|(weight, directory)| *weight > 0 && is_candidate(directory));
         let total: u64 = candidates().map(|(weight, _)| u64::from(*weight)).sum();
-        let (point, mut passed) = (((number.wrapping_mul(GOLDEN) >> 32) * total) >> 32, 0);
+        let point = ((number.wrapping_mul(GOLDEN) >> 32) * total) >> 32;
+        let mut passed = 0;
         let chosen = candidates().find(|(weight, _)| {
             passed += u64::from(*weight);
             point < passed

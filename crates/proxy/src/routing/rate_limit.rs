@@ -32,7 +32,8 @@ impl Limiter {
             IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
             address @ IpAddr::V4(_) => address,
         };
-        let (RateLimit { requests, period, .. }, mut clients) = (self.limit, self.clients.lock());
+        let RateLimit { requests, period, .. } = self.limit;
+        let mut clients = self.clients.lock();
         let rested = clients.get(&client).map_or(now, |rested| now.max(*rested)) + period / requests;
         if rested > now + period {
             return Err(rested.since(now + period));

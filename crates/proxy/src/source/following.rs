@@ -148,7 +148,8 @@ impl Following {
     /// A follower of all services leaves out those that it may not read.
     async fn denied_service(&self, registry: &Registry) -> Option<Error> {
         let known = Arc::clone(&self.knowledge.borrow());
-        let (table, snapshot) = (known.table.as_ref()?, known.snapshot.as_ref()?);
+        let table = known.table.as_ref()?;
+        let snapshot = known.snapshot.as_ref()?;
         let missing: BTreeSet<&String> = table
             .backends()
             .filter_map(
@@ -223,7 +224,8 @@ impl Following {
     }
 
     async fn follow_table(&self, client: Client) {
-        let (knowledge, tasks) = (Arc::clone(&self.knowledge), BTreeMap::new());
+        let knowledge = Arc::clone(&self.knowledge);
+        let tasks = BTreeMap::new();
         let mut leaders = Leaders {
             client: client.clone(),
             knowledge,
@@ -293,10 +295,12 @@ impl Following {
 
     /// Keeps the age and the state file up to date.
     async fn keep_state(&self, age: Duration) {
-        let (mut confirmed, mut touched, mut saved) =
-            ((Instant::now(), age), Instant::now(), Arc::<Known>::default());
+        let mut confirmed = (Instant::now(), age);
+        let mut touched = Instant::now();
+        let mut saved = Arc::<Known>::default();
         loop {
-            let (progress, known) = (self.progress.borrow().clone(), Arc::clone(&self.knowledge.borrow()));
+            let progress = self.progress.borrow().clone();
+            let known = Arc::clone(&self.knowledge.borrow());
             let session = progress.client.as_ref().and_then(Client::session);
             let is_current = session.is_some_and(|it| it.connected && it.state == SessionState::Healthy)
                 && progress.is_live

@@ -69,7 +69,8 @@ impl Known {
 impl Compiler {
     /// The host names of a backend whose instances are as in the last catalog.
     fn unchanged(&self, known: &Known, backend: &Backend) -> Option<&Vec<String>> {
-        let ((instances, names), listed) = (self.inputs.get(backend)?, self.last.lists.get(backend)?);
+        let (instances, names) = self.inputs.get(backend)?;
+        let listed = self.last.lists.get(backend)?;
         let is_same = instances.as_ref().map(Arc::as_ptr) == known.instances(backend).map(Arc::as_ptr)
             && listed.term.as_ref().map(Arc::as_ptr) == known.term(backend).map(Arc::as_ptr);
         is_same.then_some(names)
@@ -100,7 +101,8 @@ impl Lister for Compiler {
                 && self.names_in(known, table).iter().all(|name| names.contains_key(name))
         };
         let table = Arc::clone(known.table.as_ref().filter(is_ready).unwrap_or(&self.last.table));
-        let (mut lists, mut inputs) = (HashMap::new(), HashMap::new());
+        let mut lists = HashMap::new();
+        let mut inputs = HashMap::new();
         for backend in table.backends() {
             if lists.contains_key(backend) {
                 continue;

@@ -51,12 +51,14 @@ impl Leaders {
         let paths = table
             .backends()
             .filter_map(|it| if let Backend::Leader(path) = it { Some(path.clone()) } else { None });
-        let (paths, mut firsts) = (BTreeSet::from_iter(paths), Vec::new());
+        let paths = BTreeSet::from_iter(paths);
+        let mut firsts = Vec::new();
         for path in &paths {
             self.tasks.entry(path.clone()).or_insert_with(|| {
                 let (first, told) = oneshot::channel();
                 firsts.push(told);
-                let (election, knowledge) = (self.client.election(path), Arc::clone(&self.knowledge));
+                let election = self.client.election(path);
+                let knowledge = Arc::clone(&self.knowledge);
                 let follower = Follower {
                     election,
                     path: path.clone(),
@@ -153,7 +155,8 @@ impl Follower {
     }
 
     async fn observe(&mut self) -> Result<std::convert::Infallible, Error> {
-        let (mut observer, mut seen) = (self.election.observe().await?, None);
+        let mut observer = self.election.observe().await?;
+        let mut seen = None;
         loop {
             // Events only make it ask sooner.
             let _ = timeout(CONFIRM_EVERY, observer.next()).await.ok().transpose()?;
@@ -168,8 +171,11 @@ impl Follower {
     }
 
     async fn confirm(&mut self) {
-        let (mut seen, mut term): (Option<Elected>, Option<Arc<Term>>) = (None, None);
-        let (uptime, mut usable_at, mut trusted_until) = (self.clock, Duration::ZERO, Duration::ZERO);
+        let mut seen: Option<Elected> = None;
+        let mut term: Option<Arc<Term>> = None;
+        let uptime = self.clock;
+        let mut usable_at = Duration::ZERO;
+        let mut trusted_until = Duration::ZERO;
         let ask = |(election, pause): (Election, Duration)| async move {
             sleep(pause).await;
             let next = (election.clone(), ASK_EVERY);

@@ -61,7 +61,8 @@ impl Source {
                 sender.send_replace(catalog(&lists.borrow_and_update()));
             }
         });
-        let (known, progress) = (watch::channel(Arc::default()).1, watch::channel(Progress::default()).1);
+        let known = watch::channel(Arc::default()).1;
+        let progress = watch::channel(Progress::default()).1;
         Source {
             catalogs,
             condition: Arc::default(),
@@ -97,7 +98,8 @@ impl Source {
             let (store, authority) = certificates(&wanted, &options).await?;
             let SourceOptions { state, strict, all_services, .. } = options;
             let state_file = state.as_ref().map(|folder| folder.join(wanted.file_name()));
-            let (file, asked) = (state_file.clone(), wanted.clone());
+            let file = state_file.clone();
+            let asked = wanted.clone();
             let loading =
                 tokio::task::spawn_blocking(move || file.map(|file| load(&file, &asked, strict)).transpose());
             let unusable = |error: std::io::Error| SourceError::State {
@@ -105,10 +107,11 @@ impl Source {
                 problem: error.to_string(),
             };
             let saved = loading.await.map_err(std::io::Error::from).flatten().map_err(unusable)?.flatten();
-            let (has_saved, saves) = (saved.is_some(), state_file.is_some());
+            let has_saved = saved.is_some();
+            let saves = state_file.is_some();
             let (first, cell, age) = saved.unwrap_or_default();
-            let ((knowledge, known), (compiled, catalogs)) =
-                (watch::channel(Arc::new(first)), watch::channel(Arc::default()));
+            let (knowledge, known) = watch::channel(Arc::new(first));
+            let (compiled, catalogs) = watch::channel(Arc::default());
             tokio::spawn(registry::follow(
                 known.clone(),
                 Compiler::default(),
@@ -118,7 +121,8 @@ impl Source {
             ));
             let (progress, told) = watch::channel(Progress::default());
             progress.send_modify(|progress| progress.cell = cell);
-            let (condition, has_table) = (Arc::<Condition>::default(), matches!(wanted, Wanted::Routes(_)));
+            let condition = Arc::<Condition>::default();
+            let has_table = matches!(wanted, Wanted::Routes(_));
             let following = Following {
                 builder,
                 wanted,

@@ -164,7 +164,8 @@ impl Store {
         };
         let files = listed.into_iter().filter(|it| is_record(&it.name));
         let revisions: HashMap<_, _> = files.map(|it| (it.name, it.stat.modified_revision)).collect();
-        let (before, mut records) = (self.revisions.lock().clone(), Records::clone(&self.records.load()));
+        let before = self.revisions.lock().clone();
+        let mut records = Records::clone(&self.records.load());
         records.retain(|name, _| revisions.contains_key(name));
         let changed = Vec::from_iter(
             revisions.keys().filter(|name| before.get(*name) != revisions.get(*name)).cloned(),
@@ -193,7 +194,8 @@ impl Store {
 
     /// Returns the certificates that the cell lacks. Blocks.
     fn shelve(&self) -> Records {
-        let (mut shelf, records) = (self.shelf.lock(), self.records.load_full());
+        let mut shelf = self.shelf.lock();
+        let records = self.records.load_full();
         let foreign = shelf.take(&records, &self.key, time_of_day());
         self.certificates.stored.store(Arc::new(shelf.by_name()));
         if let (false, Some(name)) =

@@ -55,8 +55,8 @@ impl StoreKey {
 
     /// `None` if its key was sealed with another one, or does not belong to it.
     pub(crate) fn present(&self, certificate: &Certificate, is_ordered: bool) -> Option<Presented> {
-        let (chain, key) =
-            (chain_of(certificate)?, PrivateKeyDer::try_from(self.open(&certificate.key)?).ok()?);
+        let chain = chain_of(certificate)?;
+        let key = PrivateKeyDer::try_from(self.open(&certificate.key)?).ok()?;
         let facts = Facts::of(chain.first()?)?;
         let resolver = SingleCertAndKey::from(CertifiedKey::from_der(chain, key, &default_provider()).ok()?);
         Some(Presented { resolver: Arc::new(resolver), facts, file: None, is_ordered, issuer: Issuer::Own })

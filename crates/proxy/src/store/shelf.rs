@@ -49,7 +49,8 @@ impl Shelf {
     /// Takes over the cell's records, but keeps the valid certificates that the cell has lost. Returns the names of those that the
     /// key cannot open.
     pub(super) fn take(&mut self, records: &Records, key: &StoreKey, now: u64) -> Vec<String> {
-        let (count, mut foreign) = (self.kept.len(), Vec::new());
+        let count = self.kept.len();
+        let mut foreign = Vec::new();
         let is_lost = |name: &String, own: &Record, presented: &Presented| {
             presented.facts.not_after > now && records.get(name).is_none_or(|it| it.stored_at < own.stored_at)
         };

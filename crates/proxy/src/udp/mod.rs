@@ -198,7 +198,8 @@ impl Flows {
     }
 
     fn begin(&mut self, source: Source, now: Time) -> Option<Entry> {
-        let (worker, shared) = (&self.worker, &self.worker.shared);
+        let worker = &self.worker;
+        let shared = &self.worker.shared;
         let counts = worker.counts();
         let most = shared.settings.limits.connections;
         let Some(permit) = Permit::take(shared, |shared| &shared.connections, most) else {
@@ -222,8 +223,11 @@ impl Flows {
             moved: AtomicBool::new(false),
             _permit: permit,
         });
-        let (worker, socket, responses) = (Arc::clone(worker), Arc::clone(&self.socket), self.responses);
-        let (ended, lasting) = (Arc::clone(&self.ended), Arc::clone(&flow));
+        let worker = Arc::clone(worker);
+        let socket = Arc::clone(&self.socket);
+        let responses = self.responses;
+        let ended = Arc::clone(&self.ended);
+        let lasting = Arc::clone(&flow);
         let forwarding = async move {
             forward_answers(&worker, &socket, &lasting, responses).await;
             ended.lock().push(source);
@@ -238,7 +242,8 @@ impl Flows {
         refused_by: Option<Arc<str>>,
         now: Time,
     ) -> Option<(ActiveCall, UdpSocket)> {
-        let (worker, shared) = (&self.worker, &self.worker.shared);
+        let worker = &self.worker;
+        let shared = &self.worker.shared;
         let mut tried: Vec<Arc<str>> = refused_by.into_iter().collect();
         for _ in 0..shared.settings.retries.tries {
             let (call, endpoint) = match self.directory.pick(now, key, &tried) {

@@ -117,7 +117,8 @@ impl Directory {
         if Arc::ptr_eq(&earlier, listed) {
             return;
         }
-        let (Listed { upstreams, term }, before) = (&**listed, self.table.load_full());
+        let Listed { upstreams, term } = &**listed;
+        let before = self.table.load_full();
         let is_same_term = earlier.term.as_ref().map(Arc::as_ptr) == term.as_ref().map(Arc::as_ptr);
         let mut after = Table::default();
         for upstream in &upstreams.instances {
@@ -263,7 +264,9 @@ impl Directory {
 
     /// In the order of names.
     pub(crate) fn figures(&self) -> Vec<InstanceFigures> {
-        let (now, set, ejected) = (self.shared.clock.now(), self.balancer.set(), self.balancer.ejected());
+        let now = self.shared.clock.now();
+        let set = self.balancer.set();
+        let ejected = self.balancer.ejected();
         let table = self.table.load();
         let mut all: Vec<_> = table
             .values()

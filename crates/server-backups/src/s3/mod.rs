@@ -91,7 +91,8 @@ impl Bucket {
 
     /// The object appears when all of it has arrived.
     pub(crate) async fn store(&self, name: &str, backup: Backup) -> io::Result<()> {
-        let (path, permit) = (&self.path(name)?, backup.permit());
+        let path = &self.path(name)?;
+        let permit = backup.permit();
         let backup = &Revocable::new(backup, permit);
         self.upload(|store| async move {
             upload_parts(store, path, backup.with(|backup| Pieces::of(backup.clone(), ()))?).await
@@ -100,7 +101,8 @@ impl Bucket {
     }
 
     pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
-        let (path, bytes) = (&self.path(name)?, &bytes);
+        let path = &self.path(name)?;
+        let bytes = &bytes;
         self.upload(
             |store| async move { store.put(path, bytes.clone().into()).await.map(drop).map_err(failed) },
         )

@@ -36,7 +36,8 @@ impl HttpConnector for Connector {
 #[tonic::async_trait]
 impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let (until, mut backoff) = (Instant::now() + self.patience, Backoff::up_to(LONGEST_PAUSE));
+        let until = Instant::now() + self.patience;
+        let mut backoff = Backoff::up_to(LONGEST_PAUSE);
         loop {
             let answer = self.exchange(request.clone()).await;
             let may_pass = match &answer {
@@ -81,12 +82,14 @@ fn is_passing(status: StatusCode) -> bool {
 
 /// Removes the elements of a listing whose `name` is legal in S3, but is no path, such as `a//b`.
 fn without_foreign(listing: &str, element: &str, name: &str) -> String {
-    let (begin, end) = (format!("<{element}>"), format!("</{element}>"));
+    let begin = format!("<{element}>");
+    let end = format!("</{element}>");
     let is_usable = |inner: &str| {
         let name = inner.split_once(&format!("<{name}>")).and_then(|(_, rest)| rest.split('<').next());
         name.is_none_or(|name| !name.contains("&#x") && Path::parse(name).is_ok())
     };
-    let (mut kept, mut rest) = (String::new(), listing);
+    let mut kept = String::new();
+    let mut rest = listing;
     while let Some((before, from)) = rest.split_once(&begin)
         && let Some((inner, after)) = from.split_once(&end)
     {

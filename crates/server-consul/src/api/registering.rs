@@ -96,7 +96,8 @@ pub(super) async fn make(call: &Call, mut change: Change) -> Result<Answer> {
 
 /// It reaches the log only if the status changes (guarantee U-4).
 pub(super) async fn heartbeat(call: &Call) -> Result<Answer> {
-    let (consul, missing) = (&call.consul, || unknown("check", call.name()));
+    let consul = &call.consul;
+    let missing = || unknown("check", call.name());
     let Heartbeat { id, status, output } = Heartbeat::of(&call.target, &call.body)?.ok_or_else(missing)?;
     let file = || async {
         let catalog = consul.catalog().await?;
@@ -175,8 +176,9 @@ pub(super) async fn in_catalog(call: &Call) -> Result<Answer> {
 pub(super) async fn remove_from_catalog(call: &Call) -> Result<Answer> {
     let body = fields::parse(&call.body)?;
     let fields = Fields::of(&body)?;
-    let (node, service, check): (_, String, String) =
-        (node_in(call, fields)?, fields.get("ServiceID")?, fields.get("CheckID")?);
+    let node = node_in(call, fields)?;
+    let service: String = fields.get("ServiceID")?;
+    let check: String = fields.get("CheckID")?;
     let remove = |draft: &mut Draft<'_>| {
         match (&*service, &*check) {
             ("", "") if call.consul.is_cell(&node) => {

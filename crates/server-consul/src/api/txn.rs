@@ -25,7 +25,8 @@ pub(super) async fn apply(call: &Arc<Call>) -> Result<Answer> {
         return Err(Kind::TooLarge
             .because(format_args!("Transaction contains too many operations ({count} > {MAX_STEPS})")));
     }
-    let (mut steps, mut refused) = (Vec::new(), Vec::new());
+    let mut steps = Vec::new();
+    let mut refused = Vec::new();
     for (at, operation) in operations.iter().enumerate() {
         match permitted_step(call, operation).await {
             Err(problem) if matches!(problem.kind, Kind::Refused | Kind::Denied) => {
@@ -70,8 +71,9 @@ fn step(operation: Fields<'_>) -> Result<Step> {
     }
     let fields = operation.object("KV")?;
     refuse_tenants(fields)?;
-    let (key, session, index): (String, String, _) =
-        (fields.get("Key")?, fields.get("Session")?, fields.get("Index")?);
+    let key: String = fields.get("Key")?;
+    let session: String = fields.get("Session")?;
+    let index = fields.get("Index")?;
     let verb = match &*fields.get::<String>("Verb")? {
         "set" => Verb::Set,
         "cas" => Verb::Cas(index),

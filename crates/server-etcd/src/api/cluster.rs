@@ -105,7 +105,8 @@ impl Handler {
         &self,
         request: pb::MemberUpdateRequest,
     ) -> Result<pb::MembersResponse, Status> {
-        let (id, (host, port)) = (request.id, peer_address(&request.peer_ur_ls)?);
+        let id = request.id;
+        let (host, port) = peer_address(&request.peer_ur_ls)?;
         let update = |old, _| {
             Ok(Change::SetAddress { id, member: Member { peer_address: format!("{host}:{port}"), ..old } })
         };

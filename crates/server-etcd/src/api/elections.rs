@@ -38,8 +38,8 @@ struct Waiting {
 impl Drop for Waiting {
     fn drop(&mut self) {
         if let Some((key, revision)) = self.key.take() {
-            let (handler, deletion) =
-                (self.handler.clone(), provided(&key, Target::Revision(revision), delete(&key)));
+            let handler = self.handler.clone();
+            let deletion = provided(&key, Target::Revision(revision), delete(&key));
             // If this fails, the key ends with its lease.
             match tokio::runtime::Handle::try_current()
                 .ok()

@@ -32,10 +32,12 @@ const SWEEP_LIMIT: Duration = Duration::from_secs(60);
 
 impl Handler {
     pub(crate) async fn range(&self, request: pb::RangeRequest) -> Result<Answer, Status> {
-        let (serializable, query) = (request.serializable, translate::query(request)?);
+        let serializable = request.serializable;
+        let query = translate::query(request)?;
         let is_at_etcd = self.etcd.in_charge() == InCharge::Etcd;
         if is_at_etcd && let Some(response) = Box::pin(self.range_at_etcd(&query)).await? {
-            let (memory, permit) = (&self.caller.memory, self.cell().view_permit());
+            let memory = &self.caller.memory;
+            let permit = self.cell().view_permit();
             return LongResponse::of(Response::ResponseRange(response)).0.into_answer(memory, permit);
         }
         // The copy of etcd may lack a write that was just acknowledged here.
@@ -43,7 +45,8 @@ impl Handler {
     }
 
     pub(crate) async fn range_stream(&self, request: pb::RangeRequest) -> Result<Answer, Status> {
-        let (serializable, query) = (request.serializable, translate::query(request)?);
+        let serializable = request.serializable;
+        let query = translate::query(request)?;
         if !query.is_in_key_order() && !query.limits_first {
             return Err(Status::of(Code::Unimplemented, "RangeStream does not support custom sort orders"));
         }
@@ -63,7 +66,9 @@ impl Handler {
         if serializable {
             self.permit(|access| access.permit_read(&query.range)).await?;
         }
-        let (header, memory, cell) = (self.etcd.header(0), self.caller.memory.clone(), self.cell().clone());
+        let header = self.etcd.header(0);
+        let memory = self.caller.memory.clone();
+        let cell = self.cell().clone();
         let finish = move |Found { versions, more, count }, revision, query| {
             let header = Some(pb::Header { revision, ..header });
             let rest = pb::RangeResponse { header, kvs: Vec::new(), more, count: count as i64 };
@@ -115,7 +120,8 @@ impl Handler {
                 Response::ResponseTxn(response) => Answer::of(&response),
             });
         }
-        let (is_slow, memory) = (applied.reply.is_long(SHORT_REPLY_BYTES), self.caller.memory.clone());
+        let is_slow = applied.reply.is_long(SHORT_REPLY_BYTES);
+        let memory = self.caller.memory.clone();
         let permit = self.cell().view_permit();
         let prepare = move || {
             LongResponse::of(translate::response(applied, header, Some(&memory))?)
@@ -164,10 +170,12 @@ fn whole_range(result: RangeResult, cell: Cell, memory: &Share) -> Result<Answer
 fn streamed_range(result: RangeResult, cell: Cell, memory: &Share) -> Result<Answer, Status> {
     let RangeResult { query, versions, revision, rest } = result;
     let permit = cell.view_permit();
-    let (mut versions, mut last) = (Listed::new(versions, &query, revision, cell, memory)?, Some(rest));
+    let mut versions = Listed::new(versions, &query, revision, cell, memory)?;
+    let mut last = Some(rest);
     let responses = std::iter::from_fn(move || {
         let mut rest = last.take()?;
-        let (mut kvs, mut bytes) = (Vec::new(), 0);
+        let mut kvs = Vec::new();
+        let mut bytes = 0;
         while let Some(version) = (bytes < STREAMED_BYTES).then(|| versions.next()).flatten() {
             let version = match version {
                 Ok(version) => version,

@@ -97,7 +97,8 @@ impl Handler {
 
     /// A lease that does not exist is no error: it has no time to live.
     async fn renew(&self, id: i64) -> Result<pb::LeaseResponse, Status> {
-        let (deadline, mut backoff) = (Instant::now() + CALL_LIMIT, Backoff::default());
+        let deadline = Instant::now() + CALL_LIMIT;
+        let mut backoff = Backoff::default();
         loop {
             match self.write(Operation::Renew(id)).await {
                 Ok(applied) => return Ok(self.lease_response(id, &applied)),
@@ -150,9 +151,12 @@ impl Handler {
     pub(crate) async fn leases(&self) -> Result<pb::LeaseLeasesResponse, Status> {
         self.etcd.prepare_read(false).await?;
         let of_etcd = self.ask_etcd(LEASE_LEASES, &pb::Empty {}).await?;
-        let (state, caller, header) = (self.cell().view(), self.caller.clone(), self.etcd.header(0));
+        let state = self.cell().view();
+        let caller = self.caller.clone();
+        let header = self.etcd.header(0);
         let list = move || {
-            let (keyspace, access) = (state.keyspace(), caller.access(&state)?);
+            let keyspace = state.keyspace();
+            let access = caller.access(&state)?;
             let mut leases: Vec<_> = match of_etcd {
                 Some(response) => (0..).zip(response.leases.into_iter().map(|lease| lease.id)).collect(),
                 None => keyspace.leases().iter().map(|(id, lease)| (lease.ends_ms, id)).collect(),

@@ -51,9 +51,11 @@ impl Etcd {
 
 impl Handler {
     pub(crate) fn status(&self) -> Result<pb::StatusResponse, Status> {
-        let (state, status) = (self.cell().view(), self.cell().status());
+        let state = self.cell().view();
+        let status = self.cell().status();
         self.caller.access(&state)?;
-        let (keyspace, leader) = (state.keyspace(), status.leadership.leader.map_or(0, |(id, _)| id));
+        let keyspace = state.keyspace();
+        let leader = status.leadership.leader.map_or(0, |(id, _)| id);
         let alarms = self.etcd.alarms(&state).into_iter();
         let alarms =
             alarms.map(|alarm| format!("memberID:{} alarm:{}", alarm.member_id, alarm.alarm().as_str_name()));
@@ -80,7 +82,8 @@ impl Handler {
 
     pub(crate) async fn alarm(&self, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, Status> {
         self.etcd.barrier().await?;
-        let (state, kind) = (self.cell().view(), request.alarm());
+        let state = self.cell().view();
+        let kind = request.alarm();
         self.caller.access(&state)?;
         let alarm = Alarm { member: request.member_id, is_corruption: kind == AlarmType::Corrupt };
         if self.etcd.in_charge() == InCharge::Etcd && request.action() != AlarmAction::Get {
@@ -110,13 +113,15 @@ impl Handler {
     pub(crate) async fn hash_kv(&self, request: pb::HashKvRequest) -> Result<pb::HashResponse, Status> {
         let store = self.administered().await?.store().clone();
         let hash_revision = store.readable(request.revision)?;
-        let (header, compact_revision) = (Some(self.etcd.header(store.revision())), store.compacted());
+        let header = Some(self.etcd.header(store.revision()));
+        let compact_revision = store.compacted();
         let hash = self.etcd.long(move || hash_kv(&store, hash_revision)).await?;
         Ok(pb::HashResponse { header, hash, compact_revision, hash_revision })
     }
 
     pub(crate) async fn move_leader(&self, request: pb::MoveLeaderRequest) -> Result<pb::Done, Status> {
-        let (cell, successor) = (self.cell(), request.target_id);
+        let cell = self.cell();
+        let successor = request.target_id;
         self.permit_changing_members().await?;
         if !self.etcd.leadership.borrow().here {
             return Err(Status::NOT_LEADER);

@@ -22,17 +22,22 @@ const REQUESTS_AT_ONCE: usize = 256;
 impl Handler {
     /// The stream is polled only while its client takes responses, so a client that stops reading is not heard either.
     pub(crate) fn watch(&self, requests: Requests) -> Answer {
-        let (etcd, watcher) = (Arc::clone(&self.etcd), self.etcd.hub.watcher(&self.caller));
+        let etcd = Arc::clone(&self.etcd);
+        let watcher = self.etcd.hub.watcher(&self.caller);
         let handler = Arc::new(self.clone());
         let requests = requests.decoded().and_then(move |request| Arc::clone(&handler).once_known(request));
         // The watches go on after the last request.
-        let (mut requests, every) = (requests.boxed().fuse(), etcd.options.progress_interval);
+        let mut requests = requests.boxed().fuse();
+        let every = etcd.options.progress_interval;
         let mut progress = interval_at(Instant::now() + every, every);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut output, mut charge) = (Pieces::default(), self.caller.memory.empty_charge());
-        let (memory, mut long) = (self.caller.memory.clone(), None::<(Revocable<Unsent>, Charge)>);
+        let mut output = Pieces::default();
+        let mut charge = self.caller.memory.empty_charge();
+        let memory = self.caller.memory.clone();
+        let mut long = None::<(Revocable<Unsent>, Charge)>;
         let responses = stream::poll_fn(move |context| {
-            let (header, mut taken) = (etcd.header(0), 0);
+            let header = etcd.header(0);
+            let mut taken = 0;
             while progress.poll_tick(context).is_ready() {
                 watcher.note_progress();
             }

@@ -27,7 +27,8 @@ impl Etcd {
         connection: &Connection,
         requests: Requests,
     ) -> Result<Answer, Status> {
-        let (arrival, counted) = (self.front.observer.arrival(), self.counts.begin(method));
+        let arrival = self.front.observer.arrival();
+        let counted = self.counts.begin(method);
         let answer = async {
             let handler =
                 Handler { etcd: Arc::clone(self), caller: self.identify(headers, connection).await? };

@@ -28,7 +28,8 @@ impl Etcd {
         headers: &HeaderMap,
         connection: &Connection,
     ) -> Result<Caller, Status> {
-        let (authenticator, shown) = (&self.front.authenticator, etcd_token(headers));
+        let authenticator = &self.front.authenticator;
+        let shown = etcd_token(headers);
         authenticator
             .refuse_until_closed()
             .map_err(|failure| Status::new(Code::Unavailable, failure.message))?;
@@ -78,7 +79,8 @@ impl Etcd {
 
 impl Handler {
     pub(crate) async fn admit(&self, method: Method) -> Result<(), Status> {
-        let (front, caller) = (&self.etcd.front, &self.caller);
+        let front = &self.etcd.front;
+        let caller = &self.caller;
         if front.authenticator.is_stranger(&caller.identity)
             && !matches!(method, Method::Authenticate | Method::AuthStatus)
         {

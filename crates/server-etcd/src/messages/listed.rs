@@ -39,7 +39,8 @@ impl Listed {
         cell: Cell,
         memory: &Share,
     ) -> Result<Listed, Error> {
-        let (mut charge, bytes) = (memory.empty_charge(), size_of_val(&versions[..]));
+        let mut charge = memory.empty_charge();
+        let bytes = size_of_val(&versions[..]);
         let has_pages = versions.len() > HELD_KEYS && query.is_in_key_order() && !query.has_filter();
         // Nothing was changed, so the client may try again when other responses have been sent.
         let refusal = |_| Error::TooManyRequests;

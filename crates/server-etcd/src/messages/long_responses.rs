@@ -53,7 +53,8 @@ impl LongResponse {
     }
 
     fn with_keys(field: u32, keys: Vec<pb::KeyValue>, others: &impl Message) -> Self {
-        let (length, bytes) = (message::encoded_len_repeated(field, &keys), size_of_val(&keys[..]));
+        let length = message::encoded_len_repeated(field, &keys);
+        let bytes = size_of_val(&keys[..]);
         let response = Self::new(others, field, keys.into_iter().map(Ok), length);
         Self { bytes: response.bytes + bytes, ..response }
     }

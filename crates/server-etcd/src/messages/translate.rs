@@ -94,7 +94,8 @@ fn add_branches(request: pb::TxnRequest, most: usize, txn: &mut Txn) -> Result<u
     let left = most
         .checked_sub(compares.len().max(success.len()).max(failure.len()))
         .ok_or(Error::TooManyOperations)?;
-    let (index, compares) = (txn.0.len(), compares.into_iter().map(compare).collect::<Result<_, _>>()?);
+    let index = txn.0.len();
+    let compares = compares.into_iter().map(compare).collect::<Result<_, _>>()?;
     txn.0.push(Branches::default());
     let mut steps = |operations: Vec<pb::RequestOp>| {
         let step = |operation: pb::RequestOp| match operation.request.ok_or(Error::KeyNotFound)? {
@@ -105,7 +106,8 @@ fn add_branches(request: pb::TxnRequest, most: usize, txn: &mut Txn) -> Result<u
         };
         operations.into_iter().map(step).collect::<Result<Vec<_>, Status>>()
     };
-    let (then, otherwise) = (steps(success)?, steps(failure)?);
+    let then = steps(success)?;
+    let otherwise = steps(failure)?;
     txn.0[index] = Branches { compares, then, otherwise };
     Ok(index as u32)
 }

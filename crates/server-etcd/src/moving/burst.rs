@@ -41,9 +41,12 @@ pub(super) fn changes_of(store: &Store, revision: i64) -> impl Iterator<Item = C
 impl Burst {
     /// Up to `most` revisions. `first` has the changes of the one after `reached`, which may be condensed, but are no revocation.
     pub(super) fn after(store: &Store, reached: i64, first: Vec<Change>, most: usize) -> Burst {
-        let (mut burst, mut bytes, mut changes) = (Burst::default(), 0, first);
+        let mut burst = Burst::default();
+        let mut bytes = 0;
+        let mut changes = first;
         // The latest put proves its own revision. No key is created after it, so a key that is gone proves a later deletion.
-        let (mut last_put, mut last_deletion): (Option<Bytes>, Option<Bytes>) = (None, None);
+        let mut last_put: Option<Bytes> = None;
+        let mut last_deletion: Option<Bytes> = None;
         for before in (reached..).take(most) {
             let written = |key: &Bytes| {
                 store.scan(&KeyRange::key(key.clone()), before).flatten().next().map_or(0, |it| it.revision)
@@ -85,7 +88,9 @@ impl Burst {
 
 /// Estimates how many revisions a second an etcd would take as the standby. These bursts pass its log, and change nothing.
 pub(super) async fn expected_rate(etcd: &Upstream) -> Result<f64, Status> {
-    let (key, mut trial, mut fastest) = (Upstream::any_read().key, Burst::default(), Duration::MAX);
+    let key = Upstream::any_read().key;
+    let mut trial = Burst::default();
+    let mut fastest = Duration::MAX;
     trial.push(vec![has_revision(key.clone(), -1)], vec![Change::Delete(KeyRange::key(key))]);
     for _ in 0..4 {
         let began = Instant::now();

@@ -68,7 +68,9 @@ impl Etcd {
             return;
         };
         let revision = if query.revision > 0 { query.revision } else { messages::revision(response.header) };
-        let (etcd, query, theirs) = (Arc::clone(self), Query { revision, ..query.clone() }, response.clone());
+        let etcd = Arc::clone(self);
+        let query = Query { revision, ..query.clone() };
+        let theirs = response.clone();
         tokio::spawn(async move {
             if etcd.answers_the_same(query, theirs).await == Ok(false) {
                 etcd.differ(MoveCause::DifferentRead(revision)).await;
@@ -98,7 +100,9 @@ impl Etcd {
 async fn has_same_keys(etcd: &Upstream, store: &Store, revision: i64) -> Result<bool, Status> {
     let mut rest = KeyRange { start: Bytes::from_static(&[0]), end: Bytes::from_static(&[0]) };
     loop {
-        let (mut ours, mut bytes, mut next) = (Vec::new(), 0, None);
+        let mut ours = Vec::new();
+        let mut bytes = 0;
+        let mut next = None;
         for version in store.scan(&rest, revision).flatten() {
             if bytes > PAGE_BYTES {
                 next = Some(version.key.clone());
@@ -107,7 +111,8 @@ async fn has_same_keys(etcd: &Upstream, store: &Store, revision: i64) -> Result<
             bytes += version.bytes();
             ours.push(pb::KeyValue::from(&**version));
         }
-        let (range_end, limit) = (next.clone().unwrap_or(rest.end.clone()), ours.len() as i64 + 1);
+        let range_end = next.clone().unwrap_or(rest.end.clone());
+        let limit = ours.len() as i64 + 1;
         let page = pb::RangeRequest { key: rest.start, range_end, revision, limit, ..Default::default() };
         let is_equal = etcd.call_within((RANGE, &page), CALL_LIMIT).await?.kvs == ours;
         match next.filter(|_| is_equal) {

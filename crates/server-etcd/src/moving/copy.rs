@@ -99,7 +99,8 @@ impl Etcd {
                 Some(revision) => revision,
                 None => waiting.recv().await.ok_or(Status::STOPPED)?,
             };
-            let (after, count) = (number - 1, changes.len());
+            let after = number - 1;
+            let count = changes.len();
             let first = match count > MAX_CHANGES {
                 true => {
                     let store = self.linked_keyspace()?.1.store().clone();
@@ -189,7 +190,8 @@ impl Etcd {
             }
             sleep(LEASE_PAUSE).await;
             let (link, keyspace) = self.linked_keyspace()?;
-            let (reached, compacted) = (keyspace.store().revision(), keyspace.store().compacted());
+            let reached = keyspace.store().revision();
+            let compacted = keyspace.store().compacted();
             drop(keyspace);
             if reached >= theirs || reached > last.0 {
                 (last, *progressed.lock()) = ((reached, Instant::now()), Instant::now());
@@ -227,7 +229,8 @@ async fn read(
         }
         let mut complete = Vec::new();
         for event in response.events {
-            let (is_deletion, kv) = (event.r#type() == EventType::Delete, event.kv.unwrap_or_default());
+            let is_deletion = event.r#type() == EventType::Delete;
+            let kv = event.kv.unwrap_or_default();
             complete.extend(open.take_if(|(number, _)| *number != kv.mod_revision));
             let change = if is_deletion {
                 Change::Delete(KeyRange::key(kv.key))
@@ -261,7 +264,8 @@ async fn compaction(etcd: &Upstream, known: i64, newest: i64) -> Result<i64, Sta
             result => result.map(|_| false),
         }
     };
-    let (mut gone, mut readable) = (known.max(1), newest);
+    let mut gone = known.max(1);
+    let mut readable = newest;
     if gone >= newest || !is_compacted(gone).await? {
         return Ok(known);
     }

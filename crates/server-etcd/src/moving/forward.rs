@@ -60,10 +60,8 @@ impl Etcd {
         call: (Typed<Q, R>, &Q),
         passage: &mut Passage,
     ) -> Result<R, Failed> {
-        let (is_fenced, held) = (
-            matches!(call.0.0, Method::Range | Method::Txn | Method::Compact),
-            Status::of(Code::Unavailable, "a switch is under way"),
-        );
+        let is_fenced = matches!(call.0.0, Method::Range | Method::Txn | Method::Compact);
+        let held = Status::of(Code::Unavailable, "a switch is under way");
         if passage.is_held(link) {
             return Err(Failed::NotDone(held));
         }
@@ -74,8 +72,8 @@ impl Etcd {
             () = self.until_turn_ends(link.turn) => Err(held),
         };
         let is_read = matches!(call.0.0, Method::Range | Method::LeaseTimeToLive | Method::LeaseLeases);
-        let (began, limit) =
-            (Instant::now(), if is_read { passage.limit_for_member() } else { passage.time_left() });
+        let began = Instant::now();
+        let limit = if is_read { passage.limit_for_member() } else { passage.time_left() };
         let result = etcd.outside.attempt(&client.map_err(Failed::NotDone)?, call, limit).await;
         passage.note_wait(began);
         if !is_fenced && !matches!(result, Err(Failed::NotDone(_))) {
@@ -96,7 +94,8 @@ impl Etcd {
 
     /// After a barrier: waits until the copy has all that etcd has acknowledged.
     pub(crate) async fn catch_up_with_etcd(&self) -> Result<(), Status> {
-        let (mut passage, ours) = (Passage::new(), self.revision());
+        let mut passage = Passage::new();
+        let ours = self.revision();
         if let Some(link) = self.link().filter(|link| link.phase == Phase::Returning) {
             self.outwait(&link, &passage).await?;
         }
@@ -298,8 +297,8 @@ impl Handler {
             Operation::Txn(txn) => txn.steps().filter_map(asked).collect(),
             _ => Vec::new(),
         };
-        let (is_short, store) =
-            (ranges.iter().all(|(range, _)| range.is_key()), self.etcd.linked_keyspace()?.1.store().clone());
+        let is_short = ranges.iter().all(|(range, _)| range.is_key());
+        let store = self.etcd.linked_keyspace()?.1.store().clone();
         let measure = move || {
             let found = ranges.iter().flat_map(|(range, limit)| {
                 store.scan(range, store.revision()).flatten().take(if *limit == 0 {

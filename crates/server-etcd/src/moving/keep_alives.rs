@@ -47,7 +47,8 @@ impl Etcd {
 
     async fn try_renewal(&self, link: &Link, id: i64, passage: &mut Passage) -> Result<Applied, Failed> {
         let etcd = self.connections().await.map_err(Failed::NotDone)?;
-        let (request, limit) = (pb::LeaseId { id }, passage.limit_for_member());
+        let request = pb::LeaseId { id };
+        let limit = passage.limit_for_member();
         let renewing =
             timeout_at(passage.deadline, etcd.renewing.call_within((LEASE_KEEP_ALIVE, &request), limit));
         let began = Instant::now();

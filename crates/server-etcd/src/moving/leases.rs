@@ -35,7 +35,8 @@ pub(super) async fn times_to_live(etcd: &Upstream, ids: Vec<i64>) -> Result<Vec<
 
 /// Renews leases in etcd, and returns their times to live. Afterwards each has either ended, or has its whole time.
 pub(super) async fn renew(etcd: &Upstream, ids: &[i64]) -> Result<Vec<(i64, i64)>, Status> {
-    let (client, mut renewed) = (etcd.client().await?, Vec::new());
+    let client = etcd.client().await?;
+    let mut renewed = Vec::new();
     for chunk in ids.chunks(CHUNK) {
         let burst = async {
             let (mut requests, mut responses) = client.open(LEASE_KEEP_ALIVE).await?;
@@ -64,7 +65,8 @@ impl Etcd {
     }
 
     async fn renew_due(&self, due: &mut BTreeMap<i64, Instant>) -> Result<(), Status> {
-        let (etcd, now) = (self.connections().await?, Instant::now());
+        let etcd = self.connections().await?;
+        let now = Instant::now();
         let all = ids(&etcd.inside).await?;
         due.retain(|id, at| all.contains(id) && *at > now);
         let ids = Vec::from_iter(all.into_iter().filter(|id| !due.contains_key(id)));

@@ -92,7 +92,8 @@ fn compare(Compare { range, target, holds_if }: &Compare) -> pb::Compare {
         Target::Value(value) => (CompareTarget::Value, TargetUnion::Value(value.clone())),
         Target::Lease(lease) => (CompareTarget::Lease, TargetUnion::Lease(*lease)),
     };
-    let (key, range_end) = (range.start.clone(), range.end.clone());
+    let key = range.start.clone();
+    let range_end = range.end.clone();
     pb::Compare { result: result.into(), target: target.into(), key, range_end, target_union: Some(value) }
 }
 

@@ -82,7 +82,8 @@ async fn may_accept_certificates(etcd: &Connections) -> Result<bool, Status> {
 impl Etcd {
     async fn begin_move(&self, addresses: Vec<String>) -> Result<(), Status> {
         check_addresses(&addresses)?;
-        let (id, secret) = (rand::random(), Some(rand::random()));
+        let id = rand::random();
+        let secret = Some(rand::random());
         let etcd = self.linked.fresh(id, addresses.clone(), secret).await?;
         let unusable = |status: Status| match status.code {
             bramah_etcd::Code::Unimplemented => {
@@ -144,7 +145,8 @@ impl Etcd {
         // A new member may have direct clients.
         self.update_members().await?;
         self.barrier().await?;
-        let (etcd, auth) = (self.reread_connections().await?, self.linked_keyspace()?.1.auth().clone());
+        let etcd = self.reread_connections().await?;
+        let auth = self.linked_keyspace()?.1.auth().clone();
         etcd.for_fence()?;
         let changed = fence::compare_auth(&etcd.outside, &auth, link.auth_revision).await?;
         if changed == fence::Changed::UsersOrRoles {
@@ -229,7 +231,8 @@ impl Etcd {
         let close = async {
             let mut earlier = i64::MAX;
             loop {
-                let (theirs, ours) = (self.revision_of_etcd(&etcd).await?, self.revision());
+                let theirs = self.revision_of_etcd(&etcd).await?;
+                let ours = self.revision();
                 if (earlier.min(ours - STANDBY_LAG.1)..=ours + COPY_LAG).contains(&theirs) {
                     return Ok(());
                 }

@@ -29,7 +29,8 @@ pub(super) struct Passage {
 
 impl Passage {
     pub(super) fn new() -> Passage {
-        let (deadline, backoff) = (Instant::now() + CALL_LIMIT, Backoff::up_to(LOOK_EVERY));
+        let deadline = Instant::now() + CALL_LIMIT;
+        let backoff = Backoff::up_to(LOOK_EVERY);
         Passage { deadline, is_repeated: false, grants: None, member_limit: MEMBER_LIMIT, backoff }
     }
 

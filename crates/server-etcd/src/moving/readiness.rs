@@ -60,9 +60,11 @@ impl Etcd {
 
     /// Also reads the files again, so that correcting them needs no restart. Never returns.
     async fn check_regularly(&self, link: &Link, yielding: &mut Yielding) {
-        let (mut denial, mut was_ready) = (None, None);
+        let mut denial = None;
+        let mut was_ready = None;
         loop {
-            let (next, read) = (Instant::now() + PATIENCE, self.reread_connections().await);
+            let next = Instant::now() + PATIENCE;
+            let read = self.reread_connections().await;
             match link.phase {
                 Phase::Following | Phase::Leading => {
                     let (checked, used) = tokio::join!(

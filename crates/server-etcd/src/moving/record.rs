@@ -49,7 +49,8 @@ impl Etcd {
         trouble: fn(String) -> MoveCause,
         duty: impl Fn(LastProgress) -> F,
     ) {
-        let (mut backoff, progressed) = (Backoff::up_to(LOOK_EVERY), Arc::new(Mutex::new(Instant::now())));
+        let mut backoff = Backoff::up_to(LOOK_EVERY);
+        let progressed = Arc::new(Mutex::new(Instant::now()));
         loop {
             match duty(Arc::clone(&progressed)).await.filter(|_| progressed.lock().elapsed() >= PATIENCE) {
                 Some(status) => {

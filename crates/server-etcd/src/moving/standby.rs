@@ -91,7 +91,8 @@ impl Etcd {
     async fn replay(&self, progressed: &LastProgress) -> Result<Infallible, Stop> {
         self.barrier().await?;
         let etcd = self.connections().await?;
-        let (revision, leases) = (self.revision_of_etcd(&etcd).await?, leases::ids(&etcd.inside).await?);
+        let revision = self.revision_of_etcd(&etcd).await?;
+        let leases = leases::ids(&etcd.inside).await?;
         let mut standby = Standby {
             cell: self,
             etcd: &etcd.inside,
@@ -140,7 +141,8 @@ impl Etcd {
             if gets_on {
                 *progressed.lock() = Instant::now();
             }
-            let (reached, turn) = (standby.revision, Some(link.turn));
+            let reached = standby.revision;
+            let turn = Some(link.turn);
             let news = until_state(&self.front.cell, move |state| {
                 state.keyspace().store().revision() > reached || state.etcd_link().map(|it| it.turn) != turn
             });
@@ -149,7 +151,8 @@ impl Etcd {
     }
 
     async fn replay_next(&self, standby: &mut Standby<'_>, keyspace: &Keyspace) -> Result<(), Stop> {
-        let (store, before) = (keyspace.store(), standby.revision);
+        let store = keyspace.store();
+        let before = standby.revision;
         if before < oldest_kept(store) {
             return Err(Stop::Ended(MoveCause::LostHistory));
         }
@@ -212,7 +215,8 @@ impl Standby<'_> {
     }
 
     async fn write(&mut self, burst: Burst, keyspace: &Keyspace) -> Result<(), Stop> {
-        let (etcd, before) = (self.etcd, self.revision);
+        let etcd = self.etcd;
+        let before = self.revision;
         let granting = stream::iter(&burst.leases - &self.leases)
             .map(|id| grant(etcd, id, keyspace.leases().get(id).map_or(ENDED_TTL, |it| it.ttl)));
         granting.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
@@ -250,7 +254,8 @@ impl Standby<'_> {
 
     /// Repeats what makes no revision: compactions, and leases without keys.
     async fn tidy(&mut self, keyspace: &Keyspace) -> Result<(), Stop> {
-        let (etcd, store) = (self.etcd, keyspace.store());
+        let etcd = self.etcd;
+        let store = keyspace.store();
         self.check_fence().await?;
         // Each compaction makes etcd go through all its keys, so it waits until the standby has come that far.
         if self.awaited_compaction <= self.compacted.max(0) || store.compacted() <= self.revision {

@@ -97,7 +97,8 @@ impl Etcd {
 
     /// Never returns.
     async fn complete_phase(&self, link: &Link) {
-        let (began, mut backoff) = (Instant::now(), Backoff::up_to(LOOK_EVERY));
+        let began = Instant::now();
+        let mut backoff = Backoff::up_to(LOOK_EVERY);
         loop {
             let result = match link.phase {
                 Phase::Preparing => self.prepare(link).await,
@@ -128,7 +129,8 @@ impl Etcd {
     /// Does all that calls need not wait for.
     async fn prepare(&self, link: &Link) -> Result<(), Status> {
         let turn = link.turn;
-        let (etcd, auth) = (self.reread_connections().await?, self.linked_keyspace()?.1.auth().clone());
+        let etcd = self.reread_connections().await?;
+        let auth = self.linked_keyspace()?.1.auth().clone();
         let (user, password) = etcd.for_fence()?;
         if !standing(&etcd.inside, etcd.id).await?.is_own() {
             return self.enter(turn, Phase::Opening, Some(MoveCause::TakenFence)).await;
@@ -157,7 +159,8 @@ impl Etcd {
     }
 
     async fn take_over(&self, turn: u64) -> Result<(), Status> {
-        let (etcd, auth) = (self.connections().await?, self.linked_keyspace()?.1.auth().clone());
+        let etcd = self.connections().await?;
+        let auth = self.linked_keyspace()?.1.auth().clone();
         let (user, password) = etcd.for_fence()?;
         // The cell may have been down since it prepared the fence.
         if !is_prepared(&etcd.inside, etcd.id).await? {
@@ -191,7 +194,8 @@ impl Etcd {
 
     async fn open(&self, link: &Link) -> Result<(), Status> {
         let etcd = self.connections().await?;
-        let (inside, standing) = (&etcd.inside, standing(&etcd.inside, link.id).await?);
+        let inside = &etcd.inside;
+        let standing = standing(&etcd.inside, link.id).await?;
         if !matches!(standing, Standing::Foreign) {
             // The leader may have changed since the switch back was checked, and etcd 3.4 would keep a wrong password.
             if link.bcrypt_cost.is_some()

@@ -96,7 +96,8 @@ impl Retention {
     }
 
     fn excess(&self, state: &State) -> Option<Excess> {
-        let (store, old) = (state.keyspace().store(), self.recent.old);
+        let store = state.keyspace().store();
+        let old = self.recent.old;
         let over = |limit: u64| {
             if store.history_bytes() > limit { store.history_bytes() - limit / 4 * 3 } else { 0 }
         };
@@ -111,7 +112,8 @@ impl Retention {
 
     /// Warns if the recent writes nearly fill the history.
     fn warning(&self, state: &State) -> Option<String> {
-        let (store, limit) = (state.keyspace().store(), self.hard_limit(state));
+        let store = state.keyspace().store();
+        let limit = self.hard_limit(state);
         let kept = (store.revision() - store.compacted().max(1)).max(1);
         let recent = (store.revision() - self.recent.seen.front()?.1).min(kept);
         let bytes = (store.history_bytes() as f64 * recent as f64 / kept as f64) as u64;

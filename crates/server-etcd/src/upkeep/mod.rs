@@ -24,7 +24,8 @@ const MAX_STEP_PAUSE: Duration = Duration::from_millis(40);
 
 /// Runs for as long as it is polled.
 pub(crate) async fn keep_up(etcd: Arc<Etcd>) {
-    let (cell, retention) = (&etcd.front.cell, Mutex::new(Retention::new(&etcd.options)));
+    let cell = &etcd.front.cell;
+    let retention = Mutex::new(Retention::new(&etcd.options));
     tokio::join!(
         biased;
         note_ages(&etcd, &retention),

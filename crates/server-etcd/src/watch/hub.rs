@@ -122,7 +122,8 @@ impl Hub {
     pub(crate) fn watcher(self: &Arc<Self>, caller: &Caller) -> Watcher {
         let mut table = self.table.lock();
         table.streams_opened += 1;
-        let (number, stream) = (table.streams_opened, Arc::new(Mutex::new(Stream::new(&caller.memory))));
+        let number = table.streams_opened;
+        let stream = Arc::new(Mutex::new(Stream::new(&caller.memory)));
         table.streams.insert(number, Arc::clone(&stream));
         Watcher {
             hub: Arc::clone(self),
@@ -218,7 +219,8 @@ impl Watcher {
             (store.revision(), store.compacted(), permitted)
         });
         let stream = &mut *self.stream.lock();
-        let (is_full, reached) = (!table.has_room(stream, &options.range), table.revision);
+        let is_full = !table.has_room(stream, &options.range);
+        let reached = table.revision;
         let refusal = match permitted {
             _ if options.start < 0 => Some(Status::from(Error::Compacted).to_string()),
             Err(error) => Some(reason(error)),
@@ -237,8 +239,8 @@ impl Watcher {
             });
         }
         let id = if id == 0 { stream.free_id() } else { id };
-        let (range, next) =
-            (options.range.clone(), if options.start == 0 { revision + 1 } else { options.start });
+        let range = options.range.clone();
+        let next = if options.start == 0 { revision + 1 } else { options.start };
         stream.add(id, options, next, next > reached && next >= compacted);
         stream.notices.push_back(Message { watch: id, revision, content: Content::Created });
         table.index.insert(&range, (self.number, id));
@@ -246,7 +248,8 @@ impl Watcher {
     }
 
     pub(crate) fn cancel(&self, id: i64) {
-        let (revision, mut table) = (self.revision_of_state(), self.hub.table.lock());
+        let revision = self.revision_of_state();
+        let mut table = self.hub.table.lock();
         if table.remove(self.number, id) {
             let notice = Message { watch: id, revision, content: Content::Cancelled(String::new()) };
             self.stream.lock().notices.push_back(notice);
@@ -277,8 +280,8 @@ impl Watcher {
         let mut stream = self.stream.lock();
         let mut table =
             stream.needs_revision().then(|| MutexGuard::unlocked(&mut stream, || self.hub.table.lock()));
-        let (reached, is_restricted) =
-            (table.as_ref().map_or(0, |table| table.revision), self.hub.is_restricted());
+        let reached = table.as_ref().map_or(0, |table| table.revision);
+        let is_restricted = self.hub.is_restricted();
         let message = match stream.next_due(reached) {
             Some(Due::Notice(notice)) => return Poll::Ready(notice),
             Some(Due::Queued(id)) if !is_restricted => stream.take_queued(id),

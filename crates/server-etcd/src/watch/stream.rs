@@ -266,8 +266,9 @@ impl Stream {
             let is_missed = is_missed && version.is_deletion();
             watch.options.range.contains(&version.key) && watch.passes_filters(version) && !is_missed
         };
-        let (mut filling, mut events, mut next) =
-            (Filling::default(), Vec::new(), watch.next.max(reached + 1));
+        let mut filling = Filling::default();
+        let mut events = Vec::new();
+        let mut next = watch.next.max(reached + 1);
         for change in
             store.events_from(watch.next, is_wanted).take_while(|change| change.version.revision <= reached)
         {

@@ -45,7 +45,8 @@ impl LeasePacing {
 
     /// When calls that have waited since they `arrived` may go on; `None` for now.
     pub(crate) fn admit(&self, connection: SocketAddr, calls: usize, arrived: Instant) -> Option<Instant> {
-        let (now, latest) = (Instant::now(), arrived + self.max_delay);
+        let now = Instant::now();
+        let latest = arrived + self.max_delay;
         // Calls beyond the longest delay are free, so that a flood is soon paid for.
         let (Ok(delay) | Err(delay)) =
             self.limiter.admit(connection, calls.min(self.max_calls) as u32, latest - now);

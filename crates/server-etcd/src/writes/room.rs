@@ -13,7 +13,8 @@ pub(crate) enum Fit {
 }
 
 pub(crate) fn fit(state: &State, operation: &Operation) -> Fit {
-    let (keyspace, store) = (state.keyspace(), state.keyspace().store());
+    let keyspace = state.keyspace();
+    let store = state.keyspace().store();
     let Some(needed) = keyspace.most_growth(operation).filter(|_| keyspace.alarms().next().is_none()) else {
         return Fit::Never;
     };

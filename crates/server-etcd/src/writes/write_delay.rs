@@ -45,7 +45,8 @@ impl WriteDelay {
     }
 
     fn join_group(&self) -> (Instant, watch::Receiver<()>) {
-        let (now, mut waiting) = (Instant::now(), self.group.lock());
+        let now = Instant::now();
+        let mut waiting = self.group.lock();
         let new = || Group { until: now + self.delay, writes: 0, release: watch::Sender::new(()) };
         let mut group = waiting.take().filter(|group| now < group.until).unwrap_or_else(new);
         group.writes += 1;

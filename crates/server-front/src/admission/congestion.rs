@@ -37,7 +37,8 @@ struct Latencies {
 impl Congestion {
     /// Notes that a write has its answer after this time.
     pub fn note_answer(&self, latency: Duration) {
-        let (now, mut latencies) = (Instant::now(), self.0.lock());
+        let now = Instant::now();
+        let mut latencies = self.0.lock();
         let Latencies { shortest: [previous, current], window_ends, late_until } =
             latencies.get_or_insert(Latencies { shortest: [latency; 2], window_ends: now, late_until: now });
         if now >= *window_ends {

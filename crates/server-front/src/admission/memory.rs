@@ -116,7 +116,8 @@ pub struct NoMemory;
 
 impl From<NoMemory> for v1::Failure {
     fn from(error: NoMemory) -> Self {
-        let (code, message) = (Code::Overloaded.into(), error.to_string());
+        let code = Code::Overloaded.into();
+        let message = error.to_string();
         v1::Failure { code, message, retry_after_ms: 100, ..v1::Failure::default() }
     }
 }
@@ -128,7 +129,8 @@ impl Budget {
 
     /// The share of a new connection.
     pub fn share(self: &Arc<Self>) -> Share {
-        let (budget, id) = (Arc::clone(self), self.shares.fetch_add(1, Relaxed));
+        let budget = Arc::clone(self);
+        let id = self.shares.fetch_add(1, Relaxed);
         Share(Arc::new(Account {
             budget,
             id,

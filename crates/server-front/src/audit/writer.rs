@@ -91,7 +91,8 @@ fn next_lines(left: &mut Drain<'_, Record>, encoder: &mut Encoder<'_>, lines: &m
 /// Writes the lines, and tries until it succeeds. After an error it continues where it stopped, so that no line
 /// is cut off. Returns `false` if the log was closed meanwhile.
 fn write(shared: &Shared, sink: &mut impl Sink, lines: &[u8]) -> bool {
-    let (mut written, mut backoff) = (0, Backoff::default());
+    let mut written = 0;
+    let mut backoff = Backoff::default();
     while written < lines.len() {
         let result = match written {
             0 => sink.begin(lines.len()).and_then(|()| sink.write(lines)),

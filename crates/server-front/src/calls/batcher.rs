@@ -142,7 +142,8 @@ impl Batch {
             let (done, outcomes) = oneshot::channel();
             let done = observer.report(observed, Box::new(move |outcomes| drop(done.send(outcomes))));
             bramah_cell::internal::submit(cell, requests, deadline, done);
-            let (congestion, submitted) = (Arc::clone(congestion), Instant::now());
+            let congestion = Arc::clone(congestion);
+            let submitted = Instant::now();
             // The answers return to this thread together, too.
             tokio::spawn(async move {
                 let Ok(outcomes) = outcomes.await else { return };

@@ -137,7 +137,8 @@ impl Front {
 
     /// Executes a call, and counts it.
     pub async fn execute(&self, sender: Sender, call: SingleCall<'_>) -> v1::Outcome {
-        let (arrival, kind) = (self.observer.arrival(), RequestKind::of(call.operation.as_ref()));
+        let arrival = self.observer.arrival();
+        let kind = RequestKind::of(call.operation.as_ref());
         let outcome = self.answer(sender, call).await.unwrap_or_else(translate::failed);
         arrival.count(kind, &outcome, arrival.elapsed());
         outcome
@@ -241,7 +242,8 @@ impl Front {
         sender: Sender,
         request: v1::ChangeMembersRequest,
     ) -> Result<(), v1::Failure> {
-        let (arrival, change) = (self.observer.arrival(), describe_members(&request));
+        let arrival = self.observer.arrival();
+        let change = describe_members(&request);
         let changing = async {
             if self.authenticator.identifies_callers() {
                 members::permit(&self.cell, &sender.principal, translate::deadline(request.deadline_ms))

@@ -48,7 +48,8 @@ impl<W> NumberedCalls<W> {
     }
 
     pub(super) fn take_unsent(&mut self) -> Unsent {
-        let (Submission { requests, calls }, next) = (std::mem::take(&mut self.unsent), self.next_number());
+        let Submission { requests, calls } = std::mem::take(&mut self.unsent);
+        let next = self.next_number();
         (requests, next - calls.len() as u64..next)
     }
 

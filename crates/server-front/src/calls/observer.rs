@@ -174,7 +174,8 @@ impl Observer {
     pub fn done(&self, sender: &Arc<Sender>, change: Change) {
         if self.wants_changes() {
             log(sender, &change, None, "OK");
-            let (unix_ms, sender) = (self.clock.now_ms(), Arc::clone(sender));
+            let unix_ms = self.clock.now_ms();
+            let sender = Arc::clone(sender);
             self.audit([Record { unix_ms, sender, call: None, change, revision: None }]);
         }
     }
@@ -214,7 +215,8 @@ impl Observer {
         for change in [change].into_iter().chain(acquired) {
             log(&sender, &change, revision, "OK");
             if self.audit.is_some() {
-                let (unix_ms, sender) = (self.clock.now_ms(), Arc::clone(&sender));
+                let unix_ms = self.clock.now_ms();
+                let sender = Arc::clone(&sender);
                 records.push(Record { unix_ms, sender, call, change, revision });
             }
         }

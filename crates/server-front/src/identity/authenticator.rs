@@ -251,7 +251,8 @@ impl Authenticator {
     /// other replicas. Returns at once if there are no tokens.
     pub async fn follow_revocations(&self) {
         let path = Path::parse(REVOKED_TOKENS).expect("a valid name");
-        let (mut known, mut last_ms) = (None, self.clock.now_ms());
+        let mut known = None;
+        let mut last_ms = self.clock.now_ms();
         while self.accepts_tokens() {
             let revision = self.look(|state| state.node(&path).map(|node| node.modified_revision));
             let now = Some((revision, self.policy.keys.of_folder()));

@@ -109,7 +109,8 @@ impl Authority {
             key: key.display().to_string(),
             why: why.to_owned(),
         };
-        let (certificate, key) = (read(certificate)?, read(key)?);
+        let certificate = read(certificate)?;
+        let key = read(key)?;
         let key = KeyPair::from_pem(&key).map_err(|_| wrong("the key cannot be decoded"))?;
         let mut why = "the certificate is not in PEM format";
         for pem in Pem::iter_from_buffer(certificate.as_bytes()) {

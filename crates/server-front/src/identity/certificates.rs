@@ -75,7 +75,8 @@ impl CertificateInfo {
         } else if left > renew_before {
             None
         } else {
-            let (days, hours) = (left / 86_400, left / 3_600);
+            let days = left / 86_400;
+            let hours = left / 3_600;
             let left = if days > 1 { format!("{days} days") } else { format!("{hours} hours") };
             Some((format!("expires in {left}"), "renew it; the replica reloads the file automatically"))
         }

@@ -122,7 +122,8 @@ fn consul_status(state: &State) -> Option<v1::ConsulStatus> {
 }
 
 fn election_times(cell: &Cell) -> v1::ElectionTimes {
-    let (tuning, microseconds) = (cell.tuning(), |time: Duration| time.as_micros() as u64);
+    let tuning = cell.tuning();
+    let microseconds = |time: Duration| time.as_micros() as u64;
     v1::ElectionTimes {
         heartbeat_us: microseconds(tuning.heartbeat),
         election_min_us: microseconds(tuning.election_min),

@@ -34,7 +34,8 @@ impl<'a> Expiry<'a> {
     /// `next_end` gives the cell time at which the next lease runs out, if anything depends on the time.
     pub async fn next_step(&mut self, next_end: impl FnOnce(&State) -> Option<u64>) -> Option<Due> {
         self.long_entries.wait().await;
-        let (ends_leases, now_ms) = (self.could_be_renewed(), self.cell.estimated_time_ms());
+        let ends_leases = self.could_be_renewed();
+        let now_ms = self.cell.estimated_time_ms();
         let (ends_ms, state_ms) = self.cell.read(|state| Some((next_end(state)?, state.time_ms())))?;
         let is_due = (ends_leases && ends_ms < now_ms) || now_ms.saturating_sub(state_ms) > TIME_STEP_MS;
         is_due.then_some(Due { ends_leases })

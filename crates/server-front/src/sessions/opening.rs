@@ -58,12 +58,14 @@ pub async fn open(
     let credentials = Credentials { principal, secret };
     if open.give_up {
         // Lock-delays apply, because work under its locks may still be winding down.
-        let (id, deadline) = (SessionId(open.session), Instant::now() + END_LIMIT);
+        let id = SessionId(open.session);
+        let deadline = Instant::now() + END_LIMIT;
         verify(cell, id, &credentials, deadline).await?;
         expire(cell, id, deadline).await?;
         return Err(expired(cell, id));
     }
-    let (began, is_new) = (Instant::now(), open.session == 0);
+    let began = Instant::now();
+    let is_new = open.session == 0;
     let id = if is_new { start(cell, open, &credentials, deadline).await? } else { SessionId(open.session) };
     let lease_ms = lease_ms_of(open);
     let prompt = began + (Duration::from_millis(lease_ms.into()) / PROMPT_SHARE).min(PROMPT_LIMIT);

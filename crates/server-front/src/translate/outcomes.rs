@@ -131,7 +131,8 @@ pub fn sequencer(sequencer: Sequencer) -> v1::Sequencer {
 
 /// A sequencer that names its cell, if the cell knows others and the lock has always been its own.
 pub fn named_sequencer(held: Sequencer, state: &State, cell: &str) -> v1::Sequencer {
-    let (has_moved, short) = (has_moved(state, &held.path), sequencer(held));
+    let has_moved = has_moved(state, &held.path);
+    let short = sequencer(held);
     if has_moved || state.cell_map().cells.is_empty() {
         return short;
     }

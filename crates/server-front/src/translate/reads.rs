@@ -214,7 +214,8 @@ impl StateReader<'_> {
 
     fn sessions(&self, after: SessionId, limit: usize) -> Reply {
         let mut found = self.state.sessions_after(after).peekable();
-        let (mut budget, mut counted) = (PageBudget(MAX_PAGE_BYTES), 0);
+        let mut budget = PageBudget(MAX_PAGE_BYTES);
+        let mut counted = 0;
         let sessions = std::iter::from_fn(|| {
             let (id, session) = found.next_if(|_| counted < MAX_HANDLES_COUNTED && budget.is_left())?;
             counted += session.handles;
@@ -227,7 +228,9 @@ impl StateReader<'_> {
     }
 
     fn session(&self, id: SessionId, session: &Session) -> v1::SessionInfo {
-        let (mut handles, mut holding, mut waiting) = (0, 0, 0);
+        let mut handles = 0;
+        let mut holding = 0;
+        let mut waiting = 0;
         for handle in self.permissions.handles_of(id) {
             handles += 1;
             match handle.place {
@@ -270,7 +273,8 @@ fn names(session: &Session) -> (String, String) {
 
 /// As many of the entries as fit into one message.
 fn page((found, more): (Vec<DirectoryEntry>, bool), revision: u64) -> v1::DirectoryPage {
-    let (asked, mut budget) = (found.len(), PageBudget(MAX_PAGE_BYTES));
+    let asked = found.len();
+    let mut budget = PageBudget(MAX_PAGE_BYTES);
     let entries: Vec<_> = found.into_iter().map(entry).take_while(|entry| budget.reserve(entry)).collect();
     let more = more || entries.len() < asked;
     v1::DirectoryPage { entries, more, revision }

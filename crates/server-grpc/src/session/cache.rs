@@ -18,7 +18,8 @@ const MAX_BACKLOG_BYTES: usize = 4 << 20;
 
 /// Connects the stream of a client with the leader.
 pub(super) fn link(client: &Client) -> CacheLink {
-    let (out, backlog) = (client.out.clone(), Arc::clone(&client.backlog));
+    let out = client.out.clone();
+    let backlog = Arc::clone(&client.backlog);
     client.front.cell.link_cache(client.session, move |reply| {
         if backlog.cache_bytes.load(Ordering::Relaxed) < MAX_BACKLOG_BYTES {
             backlog.cache_bytes.fetch_add(cache_bytes(&reply), Ordering::Relaxed);

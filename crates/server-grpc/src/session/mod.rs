@@ -82,7 +82,8 @@ impl StreamContext {
     }
 
     fn with(front: Arc<Front>, completions: CompletionQueue) -> Arc<Self> {
-        let (cell, ends) = (front.cell.clone(), completions.clone());
+        let cell = front.cell.clone();
+        let ends = completions.clone();
         let keep_alives = KeepAliveBatcher::spawn(move |batch| answer_all(cell.clone(), ends.clone(), batch));
         Arc::new(Self { front, completions, keep_alives })
     }
@@ -97,7 +98,8 @@ pub(crate) async fn serve(
     request: tonic::Request<Streaming<v1::SessionRequest>>,
 ) -> Result<Response<Replies>, Status> {
     let identity = identify(&context.front, &request).map(|(identity, _)| identity);
-    let (connection, mut requests) = (Connection::of(request.extensions()).clone(), request.into_inner());
+    let connection = Connection::of(request.extensions()).clone();
+    let mut requests = request.into_inner();
     let first = tokio::time::timeout(OPEN_LIMIT, requests.message())
         .await
         .map_err(|_| Status::deadline_exceeded("the first message of a session stream must be `open`"))??
@@ -127,14 +129,17 @@ async fn begin(
     out: Outbox,
     backlog: &Arc<Backlog>,
 ) -> Result<(Session, v1::SessionReply), v1::Failure> {
-    let (identity, front) = (identity?, &context.front);
+    let identity = identity?;
+    let front = &context.front;
     front.refuse_if_stalled()?;
     let _decoded = connection.memory.take(decoded_bytes(first))?;
-    let (cell, deadline) = (&front.cell, Instant::now() + OPEN_LIMIT);
+    let cell = &front.cell;
+    let deadline = Instant::now() + OPEN_LIMIT;
     let (id, mut head) = opening::open(cell, &identity.principal, first, deadline).await?;
     // The opening has passed a barrier.
     front.authenticator.check(&identity)?;
-    let (principal, address) = (identity.principal.clone(), connection.remote);
+    let principal = identity.principal.clone();
+    let address = connection.remote;
     front.session_addresses.note(cell, id, address);
     let sender =
         Arc::new(Sender { principal, address: Some(address), session: Some(id.0), over_http: false });
@@ -238,7 +243,8 @@ impl Session {
         mut requests: Streaming<v1::SessionRequest>,
     ) -> Option<AbortOnDrop> {
         let cell = &self.client.front.cell;
-        let (mut leader, mut members_now) = (NamedLeader::new(cell.clone()), cell.follow_members());
+        let mut leader = NamedLeader::new(cell.clone());
+        let mut members_now = cell.follow_members();
         members_now.mark_unchanged();
         self.client.send_changes_since(first_reply, leader.current());
         if let Err(why) = self.admit_message(&first) {
@@ -412,7 +418,8 @@ impl Client {
             if let Some(seen) = notifier.seen_if_new() {
                 self.out.send(Outgoing::Notifications(seen));
             }
-            let (out, arrival) = (self.out.clone(), self.front.observer.arrival());
+            let out = self.out.clone();
+            let arrival = self.front.observer.arrival();
             self.context.keep_alives.push(KeepAlive { session: self.session, out, arrival });
         }
     }
@@ -529,7 +536,8 @@ impl Client {
         }
         let (long, short): (Vec<_>, Vec<_>) = reads.into_iter().partition(|pending| pending.read.is_long());
         if !short.is_empty() {
-            let (front, caller) = (Arc::clone(&self.front), self.caller());
+            let front = Arc::clone(&self.front);
+            let caller = self.caller();
             let short = short.into_iter().map(|pending| (pending.call, pending.read)).collect();
             let reader = Reader { front, caller, arrival: arrival.clone(), took };
             self.out.send(Outgoing::Reads(short, Arc::new(reader)));
@@ -543,7 +551,8 @@ impl Client {
     }
 
     async fn read_long(&self, pending: PendingRead, arrival: &Arrival) -> Outgoing {
-        let (call, turn) = (pending.call, Arc::clone(&self.long_reads).acquire_owned());
+        let call = pending.call;
+        let turn = Arc::clone(&self.long_reads).acquire_owned();
         // The semaphore is never closed.
         let Ok(Ok(turn)) = tokio::time::timeout_at(pending.deadline, turn).await else {
             let why = "this read reached its deadline while it waited for earlier long reads on the same stream; \

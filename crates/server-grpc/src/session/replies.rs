@@ -154,7 +154,8 @@ pub(super) fn replies(
     backlog: Arc<Backlog>,
 ) -> impl Stream<Item = Result<v1::SessionReply, Status>> + Send {
     let mut head = Some(Box::new(head));
-    let (mut packer, mut over) = (Packer::default(), false);
+    let mut packer = Packer::default();
+    let mut over = false;
     futures_util::stream::poll_fn(move |cx| {
         if let Some(head) = head.take() {
             over = head.ended.is_some();
@@ -294,7 +295,8 @@ impl Packer {
     }
 
     fn pack_answers(&mut self, reply: &mut v1::SessionReply) {
-        let (mut bytes, mut state) = (0, None);
+        let mut bytes = 0;
+        let mut state = None;
         while bytes < REPLY_BYTES
             && reply.answers.len() < REPLY_ITEMS
             && let Some(ready) = self.answers.pop_front()

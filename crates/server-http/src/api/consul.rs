@@ -196,7 +196,9 @@ fn unescape(text: &str) -> String {
 /// The first rows, and whether there are more.
 pub(super) fn page<T: Serialize>(rows: impl Iterator<Item = T>, limit: Option<u32>) -> (Vec<T>, bool) {
     let limit = limit.unwrap_or(MAX_PAGE).min(MAX_PAGE) as usize;
-    let (mut rows, mut page, mut bytes) = (rows.peekable(), Vec::new(), 0);
+    let mut rows = rows.peekable();
+    let mut page = Vec::new();
+    let mut bytes = 0;
     while let Some(row) = rows.next_if(|_| page.len() < limit && bytes < PAGE_BYTES) {
         bytes += serde_json::to_vec(&row).map_or(0, |json| json.len());
         page.push(row);

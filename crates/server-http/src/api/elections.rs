@@ -119,7 +119,8 @@ async fn campaign(mut call: Call, options: CampaignOptions, value: Bytes) -> Res
 }
 
 async fn observe(call: Call, options: ObserveOptions, (): ()) -> Result<Election> {
-    let (path, until) = (call.node()?, Instant::now() + wait_time(&call, options.wait_ms)?);
+    let path = call.node()?;
+    let until = Instant::now() + wait_time(&call, options.wait_ms)?;
     let kinds = Kinds::OF_THE_NODE | Kinds::LOCK_RELEASED | Kinds::LOCK_LOST;
     let (mut changes, _) =
         call.follow(Interest { number: 1, path: path.clone(), subtree: false, kinds, after: None }, false)?;

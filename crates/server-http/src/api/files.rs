@@ -110,7 +110,8 @@ pub(super) async fn update(
             Err(problem) if problem.code() == Code::NotFound => v1::FileContents::default(),
             file => file?,
         };
-        let (contents, if_generation) = (change(&file)?, Some(generation(&file)));
+        let contents = change(&file)?;
+        let if_generation = Some(generation(&file));
         let set = v1::SetContents { path: path.to_owned(), contents, if_generation, parents: true };
         match call.execute(Operation::SetContents(set)).await {
             Err(problem) if problem.code() == Code::GenerationMismatch && Instant::now() < deadline => {}

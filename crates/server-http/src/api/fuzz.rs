@@ -16,7 +16,8 @@ use crate::route::{Input, Json, decode_path, parse_query};
 fn http_requests() {
     fuzz!("http_requests", |bytes| {
         within_bytes((64 << 10) + 256 * bytes.len(), || {
-            let (body, text) = (Bytes::copy_from_slice(bytes), String::from_utf8_lossy(bytes));
+            let body = Bytes::copy_from_slice(bytes);
+            let text = String::from_utf8_lossy(bytes);
             drop(Json::<Transaction>::parse(body.clone()));
             drop(Json::<Instance>::parse(body.clone()));
             drop(Json::<MemberChange>::parse(body));

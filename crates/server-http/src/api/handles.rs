@@ -74,7 +74,8 @@ impl<'a> Handles<'a> {
                 "a numbered session is only for writes; for this request, open a session without `numbered`",
             ));
         }
-        let (deadline, state) = (call.deadline() + wait, call.cell().view());
+        let deadline = call.deadline() + wait;
+        let state = call.cell().view();
         let kind = [u8::from(purpose == Purpose::EphemeralFile)];
         let digest = Sha256::new()
             .chain_update(purpose.owner())

@@ -145,7 +145,8 @@ async fn list(call: Call, KeysOptions { prefix, after, limit }: KeysOptions, ():
     look(call, range, move |state, range| {
         let store = state.keyspace().store();
         let mut found = store.scan(range, store.revision()).flatten().peekable();
-        let (mut keys, mut bytes) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut bytes = 0;
         while let Some(version) = found.next_if(|_| keys.len() < limit && bytes < PAGE_BYTES) {
             bytes += version.key.len();
             keys.push(ListedKey { key: escape::key(&version.key), facts: (&**version).into() });
@@ -158,7 +159,8 @@ async fn list(call: Call, KeysOptions { prefix, after, limit }: KeysOptions, ():
 async fn read(call: Call, KeyOptions { key, revision }: KeyOptions, (): ()) -> Result<Key> {
     let revision = revision.unwrap_or(0).try_into().unwrap_or(i64::MAX);
     look(call, KeyRange::key(escape::parse(key.as_bytes()).into()), move |state, key| {
-        let (store, leases) = (state.keyspace().store(), state.keyspace().leases());
+        let store = state.keyspace().store();
+        let leases = state.keyspace().leases();
         let missing = || Problem::new(Code::NotFound, "the key does not exist");
         let version = at(store, key, store.readable(revision).map_err(refused)?).ok_or_else(missing)?;
         let before = |later: &&Version| {

@@ -76,7 +76,9 @@ impl AcquireOptions {
             None | Some(NodeKind::File) => Some(file),
             Some(NodeKind::Directory | NodeKind::Counter) => None,
         };
-        let (lock_delay_ms, permits, shared) = (self.lock_delay_ms, self.permits, self.is_shared());
+        let lock_delay_ms = self.lock_delay_ms;
+        let permits = self.permits;
+        let shared = self.is_shared();
         v1::OpenNode { create, lock_delay_ms, permits, shared, try_acquire: true, ..v1::OpenNode::default() }
     }
 }
@@ -145,7 +147,8 @@ struct Withheld {
 
 impl From<v1::WithheldLocks> for Withheld {
     fn from(v1::WithheldLocks { scope, keys, embargo, message }: v1::WithheldLocks) -> Self {
-        let (scope, embargo) = (String::from_utf8_lossy(&scope).into_owned(), embargo.unwrap_or_default());
+        let scope = String::from_utf8_lossy(&scope).into_owned();
+        let embargo = embargo.unwrap_or_default();
         Self {
             scope,
             keys,
@@ -200,7 +203,8 @@ async fn lock(call: Call, options: AcquireOptions, (): ()) -> Result<Acquired> {
 
 pub(super) async fn acquire(call: &Call, options: &AcquireOptions) -> Result<v1::Sequencer> {
     let wait = wait_time(call, options.wait_ms)?;
-    let (until, queues) = (Instant::now() + wait, options.keep_place || !wait.is_zero());
+    let until = Instant::now() + wait;
+    let queues = options.keep_place || !wait.is_zero();
     let mut handles = Handles::of(call, call.node()?, Purpose::Lock { owner: &options.owner }, wait).await?;
     if (options.permits > 0 || !options.owner.is_empty())
         && call.cell().read(State::version) < EMBARGO_VERSION

@@ -87,7 +87,8 @@ fn mirror(status: MirrorStatus) -> Mirror {
 }
 
 async fn list(call: Call, MirrorOptions { path, key, revision }: MirrorOptions, (): ()) -> Result<Mirrors> {
-    let (mirrors, keys) = (&call.context.mirrors, key.is_some());
+    let mirrors = &call.context.mirrors;
+    let keys = key.is_some();
     let found = match (path, key) {
         (None, None) if revision.is_none() => mirrors.list(&call.identity, call.deadline()).await?,
         (Some(name), None) | (None, Some(name)) => {

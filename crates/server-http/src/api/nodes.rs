@@ -201,7 +201,8 @@ impl TryFrom<Outcome> for Deleted {
 
 async fn stat(call: Call, _: Empty, (): ()) -> Result<Tagged<Node>> {
     let stat = call.stat().await?;
-    let (state, path) = (call.cell().view(), call.node()?);
+    let state = call.cell().view();
+    let path = call.node()?;
     let may = |right| {
         state.node(&path).is_some_and(|node| state.permissions(call.principal()).may(&node.acl, right))
     };
@@ -212,18 +213,21 @@ async fn stat(call: Call, _: Empty, (): ()) -> Result<Tagged<Node>> {
 
 async fn list(call: Call, options: ListOptions, (): ()) -> Result<DirectoryPage> {
     let ListOptions { after, limit, revision, contents } = options;
-    let (limit, at_revision) = (limit.unwrap_or(MAX_PAGE).min(MAX_PAGE), revision.unwrap_or(0));
+    let limit = limit.unwrap_or(MAX_PAGE).min(MAX_PAGE);
+    let at_revision = revision.unwrap_or(0);
     if contents && at_revision != 0 {
         return Err(Problem::invalid("`revision` cannot be used with `contents`"));
     } else if contents {
-        let (directory, limit) = (call.node()?, if limit == 0 { MAX_PAGE } else { limit });
+        let directory = call.node()?;
+        let limit = if limit == 0 { MAX_PAGE } else { limit };
         return call
             .read_many(move |call, state| with_contents(call, state, &directory, &after, limit))
             .await;
     }
     let read = v1::ReadDirectory { path: call.path.clone(), after, limit, at_revision };
     let page = answer!(Directory, call.execute(Operation::ReadDirectory(read)).await?)?;
-    let (state, directory) = (call.cell().view(), call.node()?);
+    let state = call.cell().view();
+    let directory = call.node()?;
     let entries = page.entries.into_iter().map(|found| entry(&call, &state, &directory, found)).collect();
     Ok(DirectoryPage { entries, more: page.more, revision: page.revision })
 }
@@ -240,7 +244,8 @@ fn with_contents(
     let (found, more) = permissions
         .read(directory)?
         .directory(Some(after).filter(|name| !name.is_empty()), limit as usize)?;
-    let (mut page, mut bytes) = (DirectoryPage { entries: Vec::new(), more, revision: state.revision() }, 0);
+    let mut page = DirectoryPage { entries: Vec::new(), more, revision: state.revision() };
+    let mut bytes = 0;
     for bramah_machine::DirectoryEntry { name, stat } in found {
         if bytes >= PAGE_BYTES {
             page.more = true;
@@ -283,7 +288,8 @@ fn entry(call: &Call, state: &State, directory: &Path, found: v1::DirectoryEntry
 }
 
 async fn tree(call: Call, TreeOptions { depth }: TreeOptions, (): ()) -> Result<Tree> {
-    let (top, depth) = (call.node()?, depth.map_or(u32::MAX, NonZeroU32::get));
+    let top = call.node()?;
+    let depth = depth.map_or(u32::MAX, NonZeroU32::get);
     let reading = call.read_many(move |call, state| {
         call.check_owned(state, if depth == 1 { Extent::Children } else { Extent::Subtree })?;
         let mut tree = Tree { nodes: Vec::new(), more: false, revision: state.revision() };

@@ -150,8 +150,8 @@ async fn show(call: Call, RouteOptions { filter }: RouteOptions, (): ()) -> Resu
 }
 
 fn certificates(permissions: &Permissions<'_>, table: &str, filter: &str) -> Vec<ShownCertificate> {
-    let (directory, now) =
-        (certificates_of(table), std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+    let directory = certificates_of(table);
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let read = |file: String| {
         let contents = permissions
             .read(&Path::parse(&format!("{directory}/{file}")).ok()?)

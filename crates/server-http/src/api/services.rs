@@ -207,7 +207,8 @@ fn counts(all: &[Registered]) -> HealthCounts {
 
 async fn look_up(call: Call, wanted: LookUpOptions, (): ()) -> Result<Instances> {
     let reading = call.read_many(move |call, state| {
-        let (permissions, service) = (state.permissions(call.principal()), &call.path[1..]);
+        let permissions = state.permissions(call.principal());
+        let service = &call.path[1..];
         let (mut instances, mut hidden) = instances_and_hidden(&permissions, service)?;
         let unchecked = is_unchecked(state, service, &instances);
         let of_consul = instances.iter().chain(&hidden).find(|one| one.id.contains('@'));

@@ -53,7 +53,8 @@ impl Source for SessionEvents {
             problem = self.call.interruption() => return Err(problem),
             told = timeout(PROGRESS_EVERY, self.follower.next(EVENTS_AT_ONCE)) => told.unwrap_or_default(),
         };
-        let (state, session) = (self.call.cell().view(), self.session);
+        let state = self.call.cell().view();
+        let session = self.session;
         if state.session(session).is_none() || is_revoked(&state, session) {
             return Err(Refusal::SessionExpired { session }.into());
         }

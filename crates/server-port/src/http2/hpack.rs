@@ -103,7 +103,10 @@ fn huffman(bytes: &[u8]) -> Option<Vec<u8>> {
     symbols.sort_unstable();
     let mut text = Vec::new();
     // The bits so far, the first code of their length, and the symbols that have at least this length.
-    let (mut code, mut first, mut length, mut longer) = (0, 0, 0, &symbols[..]);
+    let mut code = 0;
+    let mut first = 0;
+    let mut length = 0;
+    let mut longer = &symbols[..];
     for bit in bytes.iter().flat_map(|byte| (0..8).rev().map(move |shift| usize::from(byte >> shift & 1))) {
         code = code << 1 | bit;
         length += 1;

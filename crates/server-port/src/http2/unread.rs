@@ -160,7 +160,8 @@ pub(crate) struct Inspected<S> {
 
 impl<S> Inspected<S> {
     pub(crate) fn new(stream: S, unread: Arc<Unread>) -> Self {
-        let (filter, unwritten) = (Some(AuthorityFilter::default()), unread.0.lock().memory.empty_charge());
+        let filter = Some(AuthorityFilter::default());
+        let unwritten = unread.0.lock().memory.empty_charge();
         Self {
             stream,
             filter,
@@ -236,7 +237,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Inspected<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (this, before) = (self.get_mut(), buffer.filled().len());
+        let this = self.get_mut();
+        let before = buffer.filled().len();
         if this.has_parallel_calls {
             ready!(this.poll_caught_up(context));
         }

@@ -80,7 +80,8 @@ impl InPlace {
         consul_listen: Option<String>,
     ) -> Result<InPlace, StartError> {
         let transport = Arc::clone(&world.transport);
-        let (mut options, clock) = (ServerOptions::on_any_machine(), world.clock.clone());
+        let mut options = ServerOptions::on_any_machine();
+        let clock = world.clock.clone();
         options.consul.listen = consul_listen;
         let observer = Observer::new(None, SpanRecorder::default(), clock.clone());
         let mut services = Services::new(&config, &options, observer, clock.clone())?;

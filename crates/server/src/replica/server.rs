@@ -67,7 +67,8 @@ impl Server {
 
     async fn start_threads(mut config: ServerConfig, options: ServerOptions) -> Result<Server, StartError> {
         config.max_connections = within_descriptors(config.max_connections);
-        let (clients, peers) = (options.client_transport()?, options.peer_transport(&config.cell)?);
+        let clients = options.client_transport()?;
+        let peers = options.peer_transport(&config.cell)?;
         let audit = options.audit.as_ref().map(|audit| open_audit(audit, &config)).transpose()?;
         let traced = options.traces.as_ref().map(|traces| SpanRecorder::new(traces.one_in));
         let spans = traced.unwrap_or_default();
@@ -87,7 +88,8 @@ impl Server {
         if let Some(time) = options.replace_after {
             cell.set_replace_after(time);
         }
-        let (served, workers) = (cell.clone(), options.client_threads.unwrap_or(NonZeroUsize::MIN));
+        let served = cell.clone();
+        let workers = options.client_threads.unwrap_or(NonZeroUsize::MIN);
         let start = async |told| start_front(config, clients, services, traces, served, told).await;
         let (front, (client_address, dns_addresses)) = Thread::start("front", workers, start).await?;
         let backups = match options.backups {

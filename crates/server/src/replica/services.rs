@@ -157,7 +157,8 @@ impl Services {
         let room = sources.warnings.room.clone().watch(cell.clone(), Arc::clone(&admission.memory));
         spawn("memory and quota", room.boxed());
 
-        let (reading, stop) = (cell.clone(), watch::Sender::new(false));
+        let reading = cell.clone();
+        let stop = watch::Sender::new(false);
         let authenticator =
             Authenticator::new(identity, move |look| reading.read(look), sources.clock.clone());
         let front =

@@ -54,7 +54,8 @@ impl Thread {
             .map_err(|error| StartError::Engine(format!("cannot create the runtime for {name}: {error}")))?;
         let (instructions, received) = oneshot::channel();
         let received = received.map(|ending| ending.unwrap_or(Ending::Kill)).boxed().shared();
-        let ((started, starting), (ending, ended)) = (oneshot::channel(), oneshot::channel());
+        let (started, starting) = oneshot::channel();
+        let (ending, ended) = oneshot::channel();
         let run = move || {
             match runtime.block_on(start(received)) {
                 Ok((result, work)) => {

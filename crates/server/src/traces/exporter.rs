@@ -147,7 +147,8 @@ impl Exporter {
             tracing::info!(endpoint = self.endpoint, "the collector accepts spans again");
         }
         if let Some(part) = reply.partial_success.filter(|part| part.rejected_spans > 0) {
-            let (spans, why) = (part.rejected_spans, part.error_message);
+            let spans = part.rejected_spans;
+            let why = part.error_message;
             tracing::warn!(spans, why, "the collector refused some spans");
         }
     }

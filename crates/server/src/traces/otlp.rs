@@ -128,7 +128,8 @@ fn attribute(key: &str, value: Value) -> KeyValue {
 /// The request for these spans of the replica that `resource` describes.
 pub(super) fn export(resource: Resource, spans: Vec<EndedSpan>) -> ExportRequest {
     // Spans have the times of the monotonic clock, and the collector wants those of the time of day.
-    let (unix, now) = (SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default(), Instant::now());
+    let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = Instant::now();
     let unix_nanos = |time| unix.saturating_sub(now.saturating_duration_since(time)).as_nanos() as u64;
     let scope = Scope { name: "bramah".to_owned(), version: env!("CARGO_PKG_VERSION").to_owned() };
     let spans = spans.into_iter().map(|span| translated(span, unix_nanos)).collect();

@@ -149,7 +149,8 @@ impl Host {
 
     /// Runs the process until this time, as far as its pace allows.
     pub(super) fn run_to(&mut self, until_ms: u64) {
-        let (pace, wall_off_ms) = (self.pace, self.wall_off_ms);
+        let pace = self.pace;
+        let wall_off_ms = self.wall_off_ms;
         let Some(process) = &mut self.process else { return };
         match pace {
             Pace::Rate(rate) => process.run_to(until_ms, rate, wall_off_ms),

@@ -22,7 +22,8 @@ impl Fault for CacheDrift {
     }
 
     fn strike(&self, storm: &mut Storm) -> Option<String> {
-        let (name, lasts) = (self.name(), BEFORE_MS + CUT_OFF_MS);
+        let name = self.name();
+        let lasts = BEFORE_MS + CUT_OFF_MS;
         let host = storm.take_caching_host(lasts)?;
         storm.pace_cache_for(host, Pace::Rate(RATES.0), lasts);
         for replica in 0..storm.replica_count() {

@@ -17,7 +17,8 @@ impl Fault for DeadCell {
     }
 
     fn strike(&self, storm: &mut Storm) -> Option<String> {
-        let (cell, lasts_ms) = (storm.any_cell(), storm.random().random_range(200..5_000));
+        let cell = storm.any_cell();
+        let lasts_ms = storm.random().random_range(200..5_000);
         Some(storm.fail_cell(cell, lasts_ms))
     }
 }

@@ -26,7 +26,8 @@ impl Fault for FailingDisk {
             _ => return None,
         };
         let most = if what == Fails::Changing { 30 } else { 8 };
-        let (after, landed) = (storm.random().random_range(0..most), storm.random().random_range(0..4096));
+        let after = storm.random().random_range(0..most);
+        let landed = storm.random().random_range(0..4096);
         storm.disk(replica).fail(Failure { after, what, landed });
         Some(format!("the disk of replica {} fails once, {after} operations from now: {what:?}", replica + 1))
     }

@@ -103,7 +103,8 @@ fn await_phase(storm: &mut Storm, write: Write, wanted: Phase) {
 }
 
 fn lose(storm: &mut Storm, leader: usize) {
-    let (away, own) = (storm.time_away(), storm.host_of(leader));
+    let away = storm.time_away();
+    let own = storm.host_of(leader);
     match storm.random().random_range(0..3) {
         0 => storm.hand_over(leader),
         1 => {

@@ -17,7 +17,8 @@ impl Fault for LostAcknowledgements {
     }
 
     fn strike(&self, storm: &mut Storm) -> Option<String> {
-        let (lasts, both_ways) = (storm.random().random_range(200..7_000), storm.random().random_bool(0.7));
+        let lasts = storm.random().random_range(200..7_000);
+        let both_ways = storm.random().random_bool(0.7);
         let host = storm.take_caching_host(lasts)?;
         storm.block(self.name(), storm.links_to_replicas(host, both_ways), lasts);
         Some(format!("a cache cannot {} for {lasts} ms", if both_ways { "send or receive" } else { "send" }))

@@ -17,10 +17,12 @@ impl Fault for ResetConnections {
     }
 
     fn strike(&self, storm: &mut Storm) -> Option<String> {
-        let (leader, name) = (storm.leader()?, self.name());
+        let leader = storm.leader()?;
+        let name = self.name();
         let others = storm.other_hosts(leader);
         let other = others[storm.random().random_range(0..others.len())];
-        let (own, times) = (storm.host_of(leader), storm.random().random_range(1..20));
+        let own = storm.host_of(leader);
+        let times = storm.random().random_range(1..20);
         let mut after = 0;
         for _ in 0..times {
             after += storm.random().random_range(20..300);

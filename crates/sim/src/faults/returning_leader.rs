@@ -27,7 +27,8 @@ impl Fault for ReturningLeader {
         if storm.now_ms() % PERIOD_MS < QUIET_MS {
             return None;
         }
-        let (leader, name) = (storm.leader()?, self.name());
+        let leader = storm.leader()?;
+        let name = self.name();
         let lead_ms = storm.random().random_range(50..200);
         storm.disk(leader).slow_down(SLOWEST_MS);
         storm.later(lead_ms, move |storm| {

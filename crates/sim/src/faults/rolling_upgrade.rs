@@ -23,7 +23,8 @@ impl Fault for RollingUpgrade {
         if !storm.install_new_program() {
             return None;
         }
-        let (name, step) = (self.name(), storm.random().random_range(500..2_000));
+        let name = self.name();
+        let step = storm.random().random_range(500..2_000);
         for replica in 0..storm.replica_count() {
             storm.later(step * replica as u64, move |storm| storm.stop(replica));
         }

@@ -18,7 +18,8 @@ impl Fault for SlowCache {
     }
 
     fn strike(&self, storm: &mut Storm) -> Option<String> {
-        let (lasts, every) = (storm.random().random_range(100..7_000), storm.random().random_range(20..900));
+        let lasts = storm.random().random_range(100..7_000);
+        let every = storm.random().random_range(20..900);
         let pace = if storm.random().random_bool(0.5) { Pace::Stopped } else { Pace::Bursts(every) };
         let host = storm.take_caching_host(lasts)?;
         storm.pace_cache_for(host, pace, lasts);

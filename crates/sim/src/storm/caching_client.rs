@@ -117,7 +117,8 @@ impl Worker {
     }
 
     async fn read(&mut self, name: &str) {
-        let (path, way) = (format!("{DIRECTORY}/{name}"), self.random.random_range(0..10));
+        let path = format!("{DIRECTORY}/{name}");
+        let way = self.random.random_range(0..10);
         let begun = self.application.recorder.begin(self.number, path.as_str(), Call::Get);
         let reading = async {
             match way {

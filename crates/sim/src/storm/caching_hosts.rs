@@ -20,7 +20,8 @@ pub(super) struct CachingHost {
 impl Storm {
     pub(super) fn start_caching_applications(&mut self) {
         for number in 0..CACHING_APPLICATIONS {
-            let (host, shared) = (self.engine.add_host(&format!("cache {number}")), Arc::default());
+            let host = self.engine.add_host(&format!("cache {number}"));
+            let shared = Arc::default();
             let application = self.application(host, number);
             self.engine.start(host, caching_client::main(application, Arc::clone(&shared)));
             self.caching_hosts.push(CachingHost { host, shared, taken_until_ms: 0 });
@@ -34,7 +35,8 @@ impl Storm {
 
     /// Reserves the machine of a random caching application for one fault. `None`: another fault has it.
     pub fn take_caching_host(&mut self, lasts_ms: u64) -> Option<HostId> {
-        let (now_ms, place) = (self.now_ms(), self.random.random_range(0..self.caching_hosts.len().max(1)));
+        let now_ms = self.now_ms();
+        let place = self.random.random_range(0..self.caching_hosts.len().max(1));
         let caching = self.caching_hosts.get_mut(place).filter(|caching| caching.taken_until_ms < now_ms)?;
         caching.taken_until_ms = now_ms + lasts_ms;
         Some(caching.host)

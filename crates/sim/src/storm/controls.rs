@@ -364,7 +364,8 @@ impl Storm {
         let done = Arc::new(AtomicBool::new(false));
         let made = Arc::new(AtomicBool::new(false));
         self.changing = Some((self.now_ms() + LONGEST_CHANGE_MS, Arc::clone(&done)));
-        let (ended, succeeded) = (Arc::clone(&done), Arc::clone(&made));
+        let ended = Arc::clone(&done);
+        let succeeded = Arc::clone(&made);
         self.engine.also(asked, async move {
             succeeded.store(make(&cell, changes).await, Ordering::Relaxed);
             ended.store(true, Ordering::Relaxed);

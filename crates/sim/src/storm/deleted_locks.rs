@@ -30,7 +30,8 @@ impl Storm {
         for (holder, (_, is_cut_off)) in holders.iter().zip(HOLDERS) {
             self.cut_off(holder.host, is_cut_off);
         }
-        let (reigns, deleted_ms) = (self.watch.reigns(), Arc::new(Mutex::new(0)));
+        let reigns = self.watch.reigns();
+        let deleted_ms = Arc::new(Mutex::new(0));
         let done_ms = Arc::clone(&deleted_ms);
         let deleter = self.start_client(None, |application| async move {
             let client = Way::ANY.connect(&application).await;
@@ -47,7 +48,8 @@ impl Storm {
         // The successor must also open the new file.
         let due_ms = (self.watch.reigns() == reigns).then(|| *deleted_ms.lock() + 2 * self.prompt_ms());
         for ((holder, successor), (way, is_cut_off)) in holders.iter().zip(&successors).zip(HOLDERS) {
-            let (old, new) = (holder.tenure(), successor.tenure());
+            let old = holder.tenure();
+            let new = successor.tenure();
             let allowed = old.trusted_ms..=due_ms.filter(|_| !is_cut_off).unwrap_or(u64::MAX);
             if !new.acquired_ms.is_some_and(|acquired_ms| allowed.contains(&acquired_ms)) {
                 self.watch.report(format!(

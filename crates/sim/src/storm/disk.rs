@@ -394,13 +394,16 @@ impl HostDisk {
 
     /// Where the log has the entries that a later record shows to be synced, by their indexes (`docs/formats.md`).
     pub(super) fn synced_entries(&self) -> BTreeMap<u64, (PathBuf, Range<u64>)> {
-        let (mut entries, mut segments) = (BTreeMap::new(), self.disk.files());
+        let mut entries = BTreeMap::new();
+        let mut segments = self.disk.files();
         segments.retain(|path| path.starts_with(LOG_FOLDER));
         segments.sort();
         for path in segments {
             let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
             let Some(Ok(sequence)) = name.strip_prefix("segment-").map(str::parse::<u64>) else { continue };
-            let (bytes, mut at, mut unsynced) = (self.disk.contents(&path), 4_096, Vec::new());
+            let bytes = self.disk.contents(&path);
+            let mut at = 4_096;
+            let mut unsynced = Vec::new();
             while let Some(header) = bytes.get(at as usize..at as usize + 56) {
                 let field = |at: usize, length| {
                     header[at..at + length].iter().rfold(0, |sum, it| sum << 8 | u64::from(*it))
@@ -429,7 +432,8 @@ impl HostDisk {
 
     /// Makes the page with this byte unreadable.
     pub(super) fn lose_page(&self, path: &Path, offset: u64) {
-        let (mut state, start) = (self.inner.state.lock(), offset - offset % 4_096);
+        let mut state = self.inner.state.lock();
+        let start = offset - offset % 4_096;
         (state.damaged, state.bad_page) = (true, Some((path.to_owned(), start..start + 4_096)));
     }
 

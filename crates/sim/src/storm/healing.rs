@@ -27,7 +27,8 @@ impl Storm {
         let members: Vec<usize> = self.members().map(|member| member.number as usize - 1).collect();
         (0..self.random.random_range(0..3)).for_each(|_| self.write_much(leader));
         self.run_for(300);
-        let (is_same, runs) = (self.random.random_ratio(1, 4), self.random.random_ratio(1, 4));
+        let is_same = self.random.random_ratio(1, 4);
+        let runs = self.random.random_ratio(1, 4);
         let Some(places) = self.choose_places(&members, is_same).filter(|_| members.len() > 1) else {
             return;
         };
@@ -65,8 +66,8 @@ impl Storm {
             members.iter().for_each(|replica| self.kill(*replica));
             self.garble(&places[..1]);
         } else {
-            let (pause, victim) =
-                (self.random.random_range(0..600), places[self.random.random_range(0..2)].0);
+            let pause = self.random.random_range(0..600);
+            let victim = places[self.random.random_range(0..2)].0;
             self.run_for(pause);
             self.cut_power(victim);
         }
@@ -142,7 +143,8 @@ impl Storm {
             return;
         }
         // The others must remain a majority, also of an even number of voters.
-        let (behind, number) = (&voters[1..voters.len().div_ceil(2)], self.replicas[victim].number);
+        let behind = &voters[1..voters.len().div_ceil(2)];
+        let number = self.replicas[victim].number;
         let known = |storm: &Storm| {
             storm.members().map(|it| it.cell()?.read(roster).folders.get(&number).copied()).min()?
         };
@@ -181,7 +183,8 @@ impl Storm {
         let [leader, dead, _, ..] = voters[..] else { return };
         let has_room = self.members().count() < bramah_cell::MAX_MEMBERS && self.has_newest_version();
         let Some(cell) = self.replicas[leader].cell().filter(|_| has_room) else { return };
-        let ((id, member), asked) = (self.new_replica(), cell.clone());
+        let (id, member) = self.new_replica();
+        let asked = cell.clone();
         self.engine.also(self.replicas[leader].host, async move {
             if make(&asked, vec![Change::Add { id, member }]).await {
                 while make_spare(&asked, id, tokio::time::Instant::now() + Duration::from_secs(5))
@@ -203,7 +206,8 @@ impl Storm {
         };
         shorten(self);
         // The change takes only milliseconds, so half of the storms aim at it.
-        let (pause, aims) = (self.random.random_range(2_500..6_000), self.random.random_bool(0.5));
+        let pause = self.random.random_range(2_500..6_000);
+        let aims = self.random.random_bool(0.5);
         for _ in 0..pause {
             if aims && cell.members().iter().any(|(member, _, votes)| *member == id && *votes) {
                 break;

@@ -84,7 +84,8 @@ impl Storm {
         let Some(follower) = self.any_follower() else { return };
         let answered = Arc::new(AtomicBool::new(false));
         let repeated = Arc::new(AtomicUsize::new(0));
-        let (came, again) = (Arc::clone(&answered), Arc::clone(&repeated));
+        let came = Arc::clone(&answered);
+        let again = Arc::clone(&repeated);
         let term = self.newest_term();
         let host = self.start_client(Some(follower), |application| async move {
             let mut random = StdRng::seed_from_u64(application.seed);

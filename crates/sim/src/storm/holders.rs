@@ -91,7 +91,8 @@ impl Storm {
     where
         W: Future<Output = ()> + Send + 'static,
     {
-        let (lock, tenure) = (lock.to_owned(), Arc::<Mutex<Tenure>>::default());
+        let lock = lock.to_owned();
+        let tenure = Arc::<Mutex<Tenure>>::default();
         let seen = Arc::clone(&tenure);
         let host = self.start_client(None, move |application| async move {
             let client = way.connect(&application).await;
@@ -102,7 +103,8 @@ impl Storm {
                     Err(_) => sleep(RETRY).await,
                 }
             };
-            let (session, acquired_ms) = (held.handle().session(), Some(now_ms()));
+            let session = held.handle().session();
+            let acquired_ms = Some(now_ms());
             *seen.lock() = Tenure { session, acquired_ms, ..Tenure::default() };
             tokio::spawn(work(client, lock));
             loop {

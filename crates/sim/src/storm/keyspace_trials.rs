@@ -75,7 +75,9 @@ impl Storm {
         if !self.has_keyspace() {
             return;
         }
-        let (from, to, usual) = (self.host_of(leader), self.host_of(follower), self.network().usual());
+        let from = self.host_of(leader);
+        let to = self.host_of(follower);
+        let usual = self.network().usual();
         let lag_ms = 2 * usual.delay_ms.1 + LAG_MS;
         self.network().set_link(from, to, |link| link.delay_ms = (lag_ms, lag_ms));
         let addresses =
@@ -102,7 +104,8 @@ impl Storm {
 
     fn has_leases(&self) -> bool {
         self.members().filter_map(Replica::cell).map(|cell| cell.view()).any(|state| {
-            let (keyspace, all) = (state.keyspace(), ALL_KEYS);
+            let keyspace = state.keyspace();
+            let all = ALL_KEYS;
             let mut keys = keyspace.store().scan(&all, keyspace.store().revision()).flatten();
             keyspace.leases().count() > 0 || keys.any(|version| version.lease != 0)
         })

@@ -163,7 +163,8 @@ async fn etcd_user(application: Application) -> Verdict {
     let connect = async |place: usize| {
         Client::connect(&*application.transport, &application.addresses[place]).await.map_err(failed)
     };
-    let (leader, follower) = (connect(LEADER).await?, connect(FOLLOWER).await?);
+    let leader = connect(LEADER).await?;
+    let follower = connect(FOLLOWER).await?;
     let owner = leader.with_token(&application.key.token(OWNER)).map_err(failed)?;
     let password = |password: &str| pb::Password {
         name: "root".into(),

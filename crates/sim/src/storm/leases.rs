@@ -51,7 +51,8 @@ impl Storm {
             while lease_left() >= LEAST_LEASE {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
-            let (at, left) = (replica + 1, lease_left());
+            let at = replica + 1;
+            let left = lease_left();
             application
                 .watch
                 .report(format!("a client at replica {at} has {left:?} of its lease left while {during}"));
@@ -64,7 +65,8 @@ impl Storm {
         if self.time_left_ms() < LIFE_MS + END_MS {
             return;
         }
-        let (session, reign) = (Arc::new(OnceLock::new()), self.reign());
+        let session = Arc::new(OnceLock::new());
+        let reign = self.reign();
         let opened = Arc::clone(&session);
         let host = self.start_client(Some(replica), move |application| async move {
             let client = application.connect(Route::Any, &mut StdRng::seed_from_u64(application.seed)).await;

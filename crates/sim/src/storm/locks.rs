@@ -53,7 +53,8 @@ pub(super) async fn hold(
     looks: u32,
     random: &mut StdRng,
 ) {
-    let (from, sequencer) = (now_ns(), held.sequencer().clone());
+    let from = now_ns();
+    let sequencer = held.sequencer().clone();
     let name: Arc<str> = sequencer.path.as_str().into();
     let shown = (sequencer.instance, sequencer.generation);
     let mut until = from;

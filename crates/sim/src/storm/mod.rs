@@ -550,7 +550,8 @@ impl Storm {
         let closing = self.watch.closing();
         for replica in &self.replicas {
             if let Some(cell) = replica.cell() {
-                let (applied, view) = (cell.status().applied_index, cell.view());
+                let applied = cell.status().applied_index;
+                let view = cell.view();
                 let digest = view.digest();
                 self.digests.push(digests::Record { replica: replica.number, applied, digest });
                 self.observations.check_sample(replica.number, applied, &view, &closing);

@@ -194,7 +194,8 @@ fn sample(replica: u64, applied: u64, key: u64, state: &State) -> Option<Sample>
 
 /// Guarantee N-9: no state shows a part of a transaction.
 fn unequal_pair(replica: u64, applied: u64, state: &State) -> Option<String> {
-    let (one, other) = (counter(state, PAIR[0])?, counter(state, PAIR[1]).unwrap_or(0));
+    let one = counter(state, PAIR[0])?;
+    let other = counter(state, PAIR[1]).unwrap_or(0);
     (one + other != 0).then(|| {
         format!(
             "replica {replica} shows a part of a transaction at entry {applied}: {PAIR:?} are {one} and {other}"
@@ -226,7 +227,8 @@ impl LastSample {
             self.dead.remove(&key);
             if dense {
                 let next = self.cell_ms * NS_PER_MS;
-                let (died, delay) = (died * NS_PER_MS, LOCK_DELAY_MS * NS_PER_MS);
+                let died = died * NS_PER_MS;
+                let delay = LOCK_DELAY_MS * NS_PER_MS;
                 found.push(Delay { lock: lock(key).into(), died, next, delay });
             }
         }

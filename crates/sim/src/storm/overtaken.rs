@@ -84,7 +84,8 @@ impl Storm {
         if ahead.purged_index <= own.committed_index || ahead.snapshot_index >= own.last_log_index {
             return;
         }
-        let (step, done) = (self.random.random_range(0..STEPS.len()), self.random.random_bool(0.7));
+        let step = self.random.random_range(0..STEPS.len());
+        let done = self.random.random_bool(0.7);
         self.replicas[old].disk.slow_down(SLOWEST_MS);
         self.replicas[old].disk.cut_power_at(STEPS[step], 0, done);
         self.later(OVER_MS - HEALED_MS, move |storm| storm.replicas[old].disk.speed_up(SLOWEST_MS));

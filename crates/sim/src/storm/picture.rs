@@ -105,7 +105,9 @@ fn drawing(report: &Report) -> String {
 
 /// When a replica was running, and when it was the leader.
 fn spans(notes: &[Note], replica: u64, end_ms: u64) -> Vec<(&'static str, u64, u64, String)> {
-    let (mut up, mut led, mut spans) = (None, None, Vec::new());
+    let mut up = None;
+    let mut led = None;
+    let mut spans = Vec::new();
     for note in notes {
         let ours = note.replica == Some(replica);
         if let Some((from, what)) =

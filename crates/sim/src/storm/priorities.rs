@@ -39,7 +39,8 @@ impl Storm {
             self.leader().is_some_and(|it| self.replicas[it].priority.load(Ordering::Relaxed) == 0),
         );
         self.later(self.time_left_ms(), move |storm| {
-            let (leader, elections) = (storm.newest_leader(), storm.watch.reigns() - before);
+            let leader = storm.newest_leader();
+            let elections = storm.watch.reigns() - before;
             storm.fired_if(fault, leader == Some(expected));
             if leader != Some(expected) || elections > allowed {
                 let leader = leader.map(|leader| leader + 1);

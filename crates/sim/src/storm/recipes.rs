@@ -50,8 +50,10 @@ async fn round(application: &Application, random: &mut StdRng) -> Result<(), Sta
         let address = &application.addresses[random.random_range(0..application.addresses.len())];
         Client::connect(&*application.transport, address).await?.with_token(&application.key.token(OWNER))
     };
-    let (one, other) = (connect().await?, connect().await?);
-    let (asked, name) = (Instant::now(), Bytes::from_static(RECIPES));
+    let one = connect().await?;
+    let other = connect().await?;
+    let asked = Instant::now();
+    let name = Bytes::from_static(RECIPES);
     let lease = one.call(methods::LEASE_GRANT, &pb::LeaseGrantRequest { ttl: TTL_S, id: 0 }).await?.id;
     let lock = pb::LockRequest { name: name.clone(), lease };
     let campaign = pb::CampaignRequest { name: name.clone(), lease, value: "candidate".into() };

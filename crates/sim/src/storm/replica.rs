@@ -174,8 +174,10 @@ impl Replica {
         let backups = settings.backups.clone();
         let consul = settings.serves_consul.then(|| network::address(self.host, CONSUL_PORT).to_string());
         let config = self.config(settings, mode);
-        let (slot, number) = (Arc::clone(&self.slot), self.number);
-        let (priority, has_free_memory) = (Arc::clone(&self.priority), Arc::clone(&self.has_free_memory));
+        let slot = Arc::clone(&self.slot);
+        let number = self.number;
+        let priority = Arc::clone(&self.priority);
+        let has_free_memory = Arc::clone(&self.has_free_memory);
         async move {
             // Ample, but different in each process, so that the capacity changes with the faults.
             let memory_limit = (1 << 40) + (clock.now_ms() % 1_000) * 1_000;

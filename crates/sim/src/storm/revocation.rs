@@ -114,8 +114,9 @@ impl Storm {
                 Fate::Dead => self.engine.kill(case.holder.host),
             }
         }
-        let (began_ms, reigns, had_longer_leases) =
-            (self.now_ms(), self.watch.reigns(), self.has_longer_leases());
+        let began_ms = self.now_ms();
+        let reigns = self.watch.reigns();
+        let had_longer_leases = self.has_longer_leases();
         let sessions = cases.iter().map(|case| (case.holder.tenure().session, Arc::clone(&case.times)));
         let operator = self.start_operator(sessions.collect());
         self.run_for(self.prompt_ms());
@@ -147,8 +148,10 @@ impl Storm {
 
     fn start_cases(&mut self) -> Vec<Case> {
         let start = |(number, (fate, way, caches))| {
-            let (lock, times) = (format!("/revoked-lock-{number}"), SharedTimes::default());
-            let (reads, writes) = (Arc::clone(&times), Arc::clone(&times));
+            let lock = format!("/revoked-lock-{number}");
+            let times = SharedTimes::default();
+            let reads = Arc::clone(&times);
+            let writes = Arc::clone(&times);
             let holder = self.start_holder_with(&lock, way, 0, move |client, lock| async move {
                 if caches {
                     read_cached_file(client, lock, reads).await;
@@ -174,7 +177,9 @@ impl Case {
     }
 
     fn check(&self, due_ms: u64) -> Result<(), String> {
-        let (old, new, times) = (self.holder.tenure(), self.successor.tenure(), *self.times.lock());
+        let old = self.holder.tenure();
+        let new = self.successor.tenure();
+        let times = *self.times.lock();
         if new.acquired_ms.is_some_and(|acquired_ms| acquired_ms < old.trusted_ms) {
             return Err(format!("two clients trusted its lock at once: {old:?} and {new:?}"));
         }

@@ -46,7 +46,8 @@ impl Storm {
                     self.run_for(HAND_OVER_MS);
                 }
                 let has_slow_syncs = self.sync_ms > 0;
-                let ((written, is_written), at) = (oneshot::channel(), self.leader());
+                let (written, is_written) = oneshot::channel();
+                let at = self.leader();
                 self.start_client(at, |application| async move {
                     drop(written.send(write(application, has_slow_syncs).await))
                 });
@@ -93,7 +94,8 @@ async fn write(application: Application, has_slow_syncs: bool) -> Verdict {
     let timeouts =
         Timeouts { connect: second, keep_alive_interval: 9 * second, keep_alive_timeout: 9 * second };
     let connection = channel(application.transport.clone(), &application.addresses[0], timeouts).await;
-    let (connection, began) = (connection.map_err(|error| error.to_string())?, Instant::now());
+    let connection = connection.map_err(|error| error.to_string())?;
+    let began = Instant::now();
     // Calls without a session that arrive together usually share a submission.
     let single = async |path: &str, deadline_ms| {
         let set = v1::SetContents { path: path.to_owned(), parents: true, ..Default::default() };

@@ -39,7 +39,8 @@ impl Storm {
     /// The snapshot must be large: a file of a single page is written again completely with its end, even
     /// what a sync left out before.
     pub(super) fn have_snapshot_needed(&mut self) -> Option<(usize, usize)> {
-        let (leader, limit) = (self.leader()?, self.now_ms() + PURGED_LIMIT_MS);
+        let leader = self.leader()?;
+        let limit = self.now_ms() + PURGED_LIMIT_MS;
         let before = self.replicas[leader].cell()?.status().last_log_index;
         let is_ready = |storm: &Storm| {
             let status = storm.replicas[leader].cell().map(|cell| cell.status());

@@ -22,7 +22,8 @@ const TRAFFIC_EVERY: Duration = Duration::from_millis(20);
 impl Storm {
     /// Runs candidates, proxies and an operator for some time. They use names of their own, because an earlier strike may still run.
     pub fn route_traffic(&mut self, fault: &'static str, lasts_ms: u64) {
-        let (service, newest) = (format!("s{}", self.now_ms()), Arc::<AtomicU64>::default());
+        let service = format!("s{}", self.now_ms());
+        let newest = Arc::<AtomicU64>::default();
         let election = format!("/{service}");
         let mut hosts = vec![
             self.start_client(None, |application| lead(application, election.clone())),

@@ -78,7 +78,8 @@ impl Watch {
 
     /// Records that this replica has reported all changes in its state.
     pub(super) fn ends(&self, replica: ReplicaId, cell: &Cell) {
-        let (revision, snapshot) = (cell.read(State::revision), cell.status().snapshot_index);
+        let revision = cell.read(State::revision);
+        let snapshot = cell.status().snapshot_index;
         let mut seen = self.0.lock();
         // With another snapshot, entries and their events may have been skipped.
         if let Some((watcher, _)) = seen.newest.get(&replica).copied().filter(|(_, known)| *known == snapshot)

@@ -64,7 +64,9 @@ async fn redeploy(application: &Application, number: u64, record: &Arc<Mutex<Rec
     let mut random = StdRng::seed_from_u64(application.seed ^ number);
     while !application.stopping.load(Relaxed) {
         let client = application.connect(Route::default(), &mut random).await;
-        let (application, worker, record) = (application.clone(), client.clone(), Arc::clone(record));
+        let application = application.clone();
+        let worker = client.clone();
+        let record = Arc::clone(record);
         tokio::spawn(async move { while work(&application, &worker, &record).await.is_ok() {} });
         sleep(Duration::from_millis(random.random_range(500..4_000))).await;
         client.close().await;

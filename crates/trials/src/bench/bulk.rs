@@ -128,16 +128,16 @@ fn measure(
     meanwhile: impl FnOnce(&mut Cell<'_>) -> Result<()>,
 ) -> Result<Value> {
     let leader = cell.client_address(cell.leader()?).to_owned();
-    let (mut command, log) =
-        (load::command(Some(RATE), generator, cell, SMALL, MEASURED)?, cell.file("generator.log"));
+    let mut command = load::command(Some(RATE), generator, cell, SMALL, MEASURED)?;
+    let log = cell.file("generator.log");
     command.arg("--server-pids").args(cell.pids().split(',').nth(cell.leader()?));
     let before = http::get_text(&leader, "/metrics")?;
     let text = thread::scope(|scope| {
         let writing = scope.spawn(|| processes::output(command, &log, load::PREPARE_WITHIN));
         meanwhile(cell).and(writing.join().expect("the generator's thread does not panic"))
     })?;
-    let (measured, after) =
-        (load::read_client_side(serde_json::from_str(&text)?)?, http::get_text(&leader, "/metrics")?);
+    let measured = load::read_client_side(serde_json::from_str(&text)?)?;
+    let after = http::get_text(&leader, "/metrics")?;
     ensure!(
         measured.errors == 0.0 && measured.operations_per_second > 0.9 * RATE,
         "writes are missing: {text}"

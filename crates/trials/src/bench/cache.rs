@@ -37,7 +37,10 @@ const SERIES: [(&str, &str, &str); 3] = [
 ];
 
 pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Result<ExitCode> {
-    let (mut json, mut times, mut turns, mut picture) = (false, Times { seconds: 4, warmup: 1 }, 3, None);
+    let mut json = false;
+    let mut times = Times { seconds: 4, warmup: 1 };
+    let mut turns = 3;
+    let mut picture = None;
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("suite") => drop(arguments.value()?),
@@ -53,7 +56,8 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
     let target = workspace::target(&root)?;
-    let (etcd, bramah) = (Etcd::install(&root)?, Bramah::given_or_built(program, &root)?);
+    let etcd = Etcd::install(&root)?;
+    let bramah = Bramah::given_or_built(program, &root)?;
     let scratch = Scratch::new(&target)?;
     let mut suite = Suite { generator: &bramah.program, times, values: BTreeMap::new() };
     for _ in 0..turns {
@@ -114,7 +118,8 @@ impl Suite<'_> {
     }
 
     fn measure_without_cache(&mut self, cell: &Cell<'_>, read: &str, write: &str) -> Result<()> {
-        let (writes, reads) = (self.generate(cell, "write", 1)?, self.generate(cell, "read", 1)?);
+        let writes = self.generate(cell, "write", 1)?;
+        let reads = self.generate(cell, "read", 1)?;
         self.note(write, &writes, "/latency_us/p50", 1.0)?;
         self.note(read, &reads, "/latency_us/p50", 1_000.0)
     }

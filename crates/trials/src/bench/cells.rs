@@ -34,7 +34,10 @@ const MIN_RATE_SHARE: f64 = 0.9;
 const SUMS: [&str; 2] = ["mirror_mismatches", "mirror_checked_listings"];
 
 pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Result<ExitCode> {
-    let (mut json, mut seconds, mut turns, mut rate) = (false, 6, 3, None);
+    let mut json = false;
+    let mut seconds = 6;
+    let mut turns = 3;
+    let mut rate = None;
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("suite") => drop(arguments.value()?),

@@ -105,9 +105,11 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
 /// Prints and returns what the leader and a follower use without data and clients.
 fn idle(cell: &Cell<'_>) -> Result<Value> {
     let leader = cell.leader()?;
-    let (before, begun) = (cell.usage()?, Instant::now());
+    let before = cell.usage()?;
+    let begun = Instant::now();
     thread::sleep(IDLE);
-    let (after, seconds) = (cell.usage()?, begun.elapsed().as_secs_f64());
+    let after = cell.usage()?;
+    let seconds = begun.elapsed().as_secs_f64();
     let mut report = json!({});
     for (role, replica) in [("leader", leader), ("follower", (leader + 1) % REPLICAS)] {
         let percent = (after[replica].cpu_seconds - before[replica].cpu_seconds) * 100.0 / seconds;

@@ -38,7 +38,9 @@ const CHANGE_EVERY: Duration = Duration::from_millis(50);
 const GRACE: Duration = Duration::from_secs(30);
 
 pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Result<ExitCode> {
-    let (mut json, mut seconds, mut turns) = (false, 5, 3);
+    let mut json = false;
+    let mut seconds = 5;
+    let mut turns = 3;
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("peer") => drop(arguments.value()?),
@@ -54,8 +56,10 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
     let target = workspace::target(&root)?;
     debian::install(&PACKAGES)?;
     let bench = Bench { bramah: Bramah::given_or_built(program, &root)?, scratch: Scratch::new(&target)? };
-    let (theirs, ours) = (bench.nsd()?, bench.replica()?);
-    let (mut nsd, mut bramah) = (Vec::new(), Vec::new());
+    let theirs = bench.nsd()?;
+    let ours = bench.replica()?;
+    let mut nsd = Vec::new();
+    let mut bramah = Vec::new();
     for turn in 1..=turns {
         for (name, server, rates) in [(PEER, &theirs, &mut nsd), (OURS, &ours, &mut bramah)] {
             let rate = bench.load(server, seconds)?;
@@ -63,7 +67,8 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
             rates.push(rate);
         }
     }
-    let (nsd, bramah) = (median(nsd), median(bramah));
+    let nsd = median(nsd);
+    let bramah = median(bramah);
     let ratio = bramah / nsd;
     println!("queries per second, {SERVICES} names: {PEER} {nsd:.0}, {OURS} {bramah:.0}: {ratio:.2}");
     if json {
@@ -120,7 +125,9 @@ impl Bench {
     }
 
     fn replica(&self) -> Result<Running> {
-        let (dns, clients, peers) = (free_address()?, free_address()?, free_address()?);
+        let dns = free_address()?;
+        let clients = free_address()?;
+        let peers = free_address()?;
         let mut command = pinned(SERVER_CORE, &self.bramah.program);
         command
             .args(["server", "--bootstrap", "--cell", "bench", "--replica", "1", "--log-level", "warn"])
@@ -206,7 +213,8 @@ fn wait_until_answering(process: &Process, dns: &str) -> Result<()> {
         b"\x12\x34\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x05bench\x07example\x00\x00\x06\x00\x01";
     let socket = UdpSocket::bind("127.0.0.1:0").context("no free port")?;
     socket.set_read_timeout(Some(Duration::from_millis(100)))?;
-    let (ends, mut answer) = (Instant::now() + READY_WITHIN, [0; 512]);
+    let ends = Instant::now() + READY_WITHIN;
+    let mut answer = [0; 512];
     loop {
         // A port that nobody uses yet causes an error, which means the same as no answer.
         let _ = socket.send_to(SOA, dns);

@@ -40,7 +40,8 @@ impl Etcd {
                 format!("{} does not contain the program {name}: remove it and try again", folder.display())
             })
         };
-        let (server, control) = (find("etcd")?, find("etcdctl")?);
+        let server = find("etcd")?;
+        let control = find("etcdctl")?;
         let output = Command::new(&server).arg("--version").output().context("cannot start etcd")?;
         let version = read_version(&String::from_utf8_lossy(&output.stdout))?;
         Ok(Etcd { server, control, version, credentials: None })

@@ -27,7 +27,8 @@ const QUEUED: usize = 20;
 const LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Result<ExitCode> {
-    let (mut json, mut with_peer) = (false, false);
+    let mut json = false;
+    let mut with_peer = false;
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("suite") => drop(arguments.value()?),
@@ -41,8 +42,8 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
     processes::end_all_on_signal()?;
     debian::install(&[("strace", "/usr/bin/strace")])?;
     let root = workspace::root()?;
-    let (bramah, scratch) =
-        (Bramah::given_or_built(program, &root)?, Scratch::new(&workspace::target(&root)?)?);
+    let bramah = Bramah::given_or_built(program, &root)?;
+    let scratch = Scratch::new(&workspace::target(&root)?)?;
     let folder = scratch.folder.join("cell");
     let measure = |system: &dyn System, server: &Path| {
         let mut report = measure(&Cell::start(system, &folder)?, &bramah.program)?;
@@ -85,7 +86,8 @@ fn mean(cell: &Cell<'_>, file: &str, field: &str) -> Result<f64> {
 
 /// Of all replicas, in a second.
 fn system_calls(cell: &Cell<'_>) -> Result<f64> {
-    let (mut strace, log) = (Command::new("strace"), cell.file("strace.log"));
+    let mut strace = Command::new("strace");
+    let log = cell.file("strace.log");
     strace.args([
         "--follow-forks",
         "--summary-only",
@@ -116,7 +118,8 @@ fn keep_alive_bytes(cell: &Cell<'_>) -> Result<f64> {
 
 /// The median time from one queued command under a lock to the next.
 fn lock_gap_ms(cell: &Cell<'_>, program: &Path, flag: &str) -> Result<f64> {
-    let (address, log) = (cell.client_address(cell.leader()?), cell.file(&format!("lock{flag}.log")));
+    let address = cell.client_address(cell.leader()?);
+    let log = cell.file(&format!("lock{flag}.log"));
     let start = |job: [&str; 2]| {
         let mut command = Command::new(program);
         command.args([flag, address, "lock", "/queue", "--"]).args(job);

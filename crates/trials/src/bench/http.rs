@@ -66,7 +66,11 @@ fn run(cell: &Cell<'_>, load: Load, seconds: u64, inspect: bool) -> Result<Vec<V
 
 /// Percentiles cannot be added, so the latencies are those of the slowest replica.
 fn combine(reports: Vec<Value>, server_cpu_seconds: f64) -> Result<Measured> {
-    let (mut requests, mut rate, mut cpu_seconds, mut p50_us, mut p99_us) = (0.0, 0.0, 0.0, 0.0, 0.0);
+    let mut requests = 0.0;
+    let mut rate = 0.0;
+    let mut cpu_seconds = 0.0;
+    let mut p50_us = 0.0;
+    let mut p99_us = 0.0;
     for report in &reports {
         let number = |name: &str| report[name].as_f64().with_context(|| format!("wrk reported no {name}"));
         ensure!(report["wrong_answer"] == "", "a request got the answer {}", report["wrong_answer"]);

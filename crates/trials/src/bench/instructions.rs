@@ -42,7 +42,9 @@ struct Rates {
 }
 
 pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Result<ExitCode> {
-    let (mut json, mut seconds, mut keys) = (false, 10, Vec::new());
+    let mut json = false;
+    let mut seconds = 10;
+    let mut keys = Vec::new();
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("suite") => drop(arguments.value()?),
@@ -59,7 +61,8 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
     debian::install(&[("valgrind", "/usr/bin/vgdb")])?;
     let root = workspace::root()?;
     let target = workspace::target(&root)?;
-    let (scratch, profiles) = (Scratch::new(&target)?, target.join("bench").join(SUITE));
+    let scratch = Scratch::new(&target)?;
+    let profiles = target.join("bench").join(SUITE);
     new_folder(&profiles)?;
     let counted = Counted {
         bramah: Bramah::given_or_built(program, &root)?,
@@ -115,7 +118,8 @@ impl Counted {
 
     fn measure(&self, name: &str, cell: &Cell<'_>) -> Result<Rates> {
         // Each count has its own interval, so that the time for asking does not distort it.
-        let (before, began) = (operations(cell)?, Instant::now());
+        let before = operations(cell)?;
+        let began = Instant::now();
         let pids = cell.pids();
         let instructions = thread::scope(|scope| {
             let counting =
@@ -152,7 +156,8 @@ impl System for Counted {
     }
 
     fn server(&self, layout: &Layout, replica: usize) -> Command {
-        let (server, mut command) = (self.bramah.server(layout, replica), Command::new("valgrind"));
+        let server = self.bramah.server(layout, replica);
+        let mut command = Command::new("valgrind");
         command.args(["--tool=callgrind", "--fair-sched=yes", "--vgdb-poll=1000"]);
         command.arg(format!("--callgrind-out-file={}/%p", self.profiles.display()));
         command.arg(server.get_program()).args(server.get_args()).args(TIMEOUTS);

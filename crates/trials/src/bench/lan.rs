@@ -20,7 +20,8 @@ pub(super) struct Lan {
 impl Lan {
     /// Compiles the program that delays syncs, in `folder`.
     pub(super) fn new(folder: &Path) -> Result<Self> {
-        let (source, slow_syncs) = (folder.join("slow_syncs.c"), folder.join("slow_syncs"));
+        let source = folder.join("slow_syncs.c");
+        let slow_syncs = folder.join("slow_syncs");
         fs::write(&source, include_str!("slow_syncs.c"))?;
         let mut compiler = Command::new("cc");
         compiler.args(["-O2", "-pthread", "-o"]).arg(&slow_syncs).arg(source);

@@ -150,7 +150,8 @@ pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
 
     println!("{}", results.table());
     if plan.records {
-        let (cores, Plan { turns, kills, times, .. }) = (thread::available_parallelism()?, &plan);
+        let cores = thread::available_parallelism()?;
+        let Plan { turns, kills, times, .. } = &plan;
         let method = json!({ "etcd": etcd.version, "cores": cores, "turns": turns, "seconds": times.seconds, "kills": kills });
         figures::record(&root, &results.rows(), &method)?;
     }
@@ -197,9 +198,16 @@ fn take_program(arguments: &mut Vec<OsString>) -> Result<Option<PathBuf>> {
 
 impl Plan {
     fn read(mut arguments: lexopt::Parser) -> Result<Self> {
-        let (mut quick, mut json, mut peer, mut suite) = (false, false, None, Suite::Files);
-        let (mut only, mut seconds, mut turns, mut kills) = (Vec::new(), None, 3, 9);
-        let (mut records, mut baseline) = (false, None);
+        let mut quick = false;
+        let mut json = false;
+        let mut peer = None;
+        let mut suite = Suite::Files;
+        let mut only = Vec::new();
+        let mut seconds = None;
+        let mut turns = 3;
+        let mut kills = 9;
+        let mut records = false;
+        let mut baseline = None;
         while let Some(argument) = arguments.next()? {
             match argument {
                 Long("peer") => peer = Some(arguments.value()?.string()?),

@@ -46,7 +46,10 @@ struct Plan {
 
 impl Plan {
     fn read(mut arguments: lexopt::Parser) -> Result<Self> {
-        let (mut quick, mut json, mut seconds, mut turns) = (false, false, None, None);
+        let mut quick = false;
+        let mut json = false;
+        let mut seconds = None;
+        let mut turns = None;
         let mut loads = Vec::new();
         while let Some(argument) = arguments.next()? {
             match argument {
@@ -167,8 +170,8 @@ impl Bench {
     fn measure_changes(&self, load: &Load, seconds: u64) -> Result<Value> {
         let proxy = self.start(OURS, load)?;
         let cell = proxy.cell.as_ref().context("the load has no routes")?;
-        let (began, (measured, changes)) =
-            (Instant::now(), cell.changing(|| loads::measure(self, load, &proxy, seconds))?);
+        let began = Instant::now();
+        let (measured, changes) = cell.changing(|| loads::measure(self, load, &proxy, seconds))?;
         let rate = f64::from(changes) / began.elapsed().as_secs_f64();
         let large_ms = cell.time_large_table(&proxy.address)?.as_millis();
         println!(

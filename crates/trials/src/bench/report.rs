@@ -103,7 +103,8 @@ impl Results {
         for &(_, key) in self.loads.keys().filter(|(system, _)| *system == BASELINE) {
             let rates =
                 |system| Vec::from_iter(self.turns(system, key).iter().map(|it| it.operations_per_second));
-            let (old, new) = (rates(BASELINE), rates(OURS));
+            let old = rates(BASELINE);
+            let new = rates(OURS);
             let ratio = median(new.clone()) / median(old.clone());
             lines.push(format!("{key:<16} {ratio:.2} times the {BASELINE}: {new:.0?} against {old:.0?}"));
             let cpu = |system| median(self.turns(system, key).iter().map(|it| it.server_cpu_us));
@@ -138,7 +139,8 @@ impl Results {
             both(pick).map(|(theirs, ours)| format!("{:>7} {:>7}", column(theirs), column(ours)))
         };
         let server = each(|measured| measured.server_cpu_us, 1)?;
-        let (busiest, wake_ups) = (each(Measured::busiest_thread_us, 1)?, each(Measured::wake_ups, 2)?);
+        let busiest = each(Measured::busiest_thread_us, 1)?;
+        let wake_ups = each(Measured::wake_ups, 2)?;
         Some(format!(
             "{key:<16} {:>11.0} {:>10.0} {ratio:>7.2}   {:>8.2} {:>8.2} {:>8.2} {:>8.2}   {server} {:>7.1} {:>7.1}   {busiest} {wake_ups}",
             rate.0, rate.1, p50.0, p50.1, p99.0, p99.1, client.0, client.1

@@ -79,7 +79,8 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
     processes::end_all_on_signal()?;
     let root = workspace::root()?;
     let target = workspace::target(&root)?;
-    let (bramah, scratch) = (Bramah::given_or_built(program, &root)?, Scratch::new(&target)?);
+    let bramah = Bramah::given_or_built(program, &root)?;
+    let scratch = Scratch::new(&target)?;
     let mut report = json!({ "figures": plan.measure(&bramah, &bramah.program, &scratch.folder)? });
     if plan.with_peer {
         let etcd = Etcd::install(&root)?;
@@ -114,7 +115,8 @@ impl Plan {
             let log = std::fs::read_to_string(cell.file("sessions.log")).unwrap_or_default();
             format!("the sessions were not opened at {}: {}", system.name(), log.trim_end())
         })?;
-        let (all_open, leader) = (Instant::now(), cell.leader()?);
+        let all_open = Instant::now();
+        let leader = cell.leader()?;
         let sample = || -> Result<_> {
             Ok(Sample {
                 replicas: cell.usage()?,
@@ -125,7 +127,8 @@ impl Plan {
         };
         let before = sample()?;
         thread::sleep(self.rest);
-        let (after, seconds) = (sample()?, all_open.elapsed().as_secs_f64());
+        let after = sample()?;
+        let seconds = all_open.elapsed().as_secs_f64();
         let flood = match load::measure(program, &cell, WRITE_256, FLOOD) {
             // A peer that refuses the writes may still keep its leases.
             Err(error) if cell.name() != OURS => {

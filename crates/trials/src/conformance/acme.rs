@@ -104,10 +104,8 @@ impl<'a> Site<'a> {
     fn start(setting: &'a Setting, name: &str, life: u64) -> Result<Self> {
         let folder = setting.folder.join(name);
         programs::new_folder(&folder)?;
-        let (pebble, cluster) = (
-            Pebble::start(setting, &folder, life)?,
-            Cluster::start(&setting.store, &folder.join("cell"), 3)?,
-        );
+        let pebble = Pebble::start(setting, &folder, life)?;
+        let cluster = Cluster::start(&setting.store, &folder.join("cell"), 3)?;
         let mut site = Site {
             setting,
             folder,

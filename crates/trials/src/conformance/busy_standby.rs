@@ -26,7 +26,8 @@ const CALL_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let etcd = Cluster::start(&setting.etcd()?, &setting.folder.join("etcd"), 3)?;
-    let (lone, full) = (rate_of(&etcd, 1)?, rate_of(&etcd, WRITERS)?);
+    let lone = rate_of(&etcd, 1)?;
+    let full = rate_of(&etcd, WRITERS)?;
     let pair = Pair::follow(setting, etcd)?;
     let inside = |members: &str| {
         Ok::<_, anyhow::Error>(Control::new(setting, members)?.with_flags("--user bramah-fence:conformance"))
@@ -104,7 +105,8 @@ fn under_load<T>(
     rate: u64,
     meanwhile: impl FnOnce() -> Result<T>,
 ) -> Result<T> {
-    let (stops, address) = (AtomicBool::new(false), store.address(0));
+    let stops = AtomicBool::new(false);
+    let address = store.address(0);
     scope(|scope| {
         let writing = scope
             .spawn(|| write(address, writers, Duration::from_nanos(1 + 1_000_000_000 / rate.max(1)), &stops));

@@ -152,7 +152,8 @@ fn restore(release: &Release<'_>) -> Result<()> {
 }
 
 fn plain_manifest(release: &Release<'_>, tally: &mut Tally) -> Result<()> {
-    let (kubelet, setting) = (&release.kubelet, release.kubelet.setting);
+    let kubelet = &release.kubelet;
+    let setting = release.kubelet.setting;
     tally.step("the plain manifest has the same guard", || {
         let text = fs::read_to_string(setting.root.join(MANIFEST))?;
         fs::write(

@@ -70,9 +70,11 @@ impl Control {
     }
 
     pub(super) fn txn(&self, input: &str) -> Result<String> {
-        let (file, log) = (self.folder.join("txn.txt"), self.folder.join("txn.log"));
+        let file = self.folder.join("txn.txt");
+        let log = self.folder.join("txn.log");
         fs::write(&file, input)?;
-        let (mut command, output) = (self.command("txn"), File::create(&log)?);
+        let mut command = self.command("txn");
+        let output = File::create(&log)?;
         command.stdin(File::open(file)?).stdout(output.try_clone()?).stderr(output);
         ensure!(Process::spawn(command)?.wait(LIMIT)?, "{}", read(&log).trim());
         Ok(read(&log))

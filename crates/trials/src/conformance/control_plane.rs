@@ -79,7 +79,8 @@ impl ControlPlane {
         key.current_dir(&setting.folder);
         setting.install(key)?;
         let token = setting.install(command(&openssl, &["rand", "-hex", "16"]))?;
-        let (token, addresses) = (token.trim(), free_addresses(2)?);
+        let token = token.trim();
+        let addresses = free_addresses(2)?;
         fs::write(setting.folder.join("tokens.csv"), format!("{token},admin,1,system:masters\n"))?;
         let cluster = json!({
             "server": format!("https://{}", addresses[0]),
@@ -92,7 +93,8 @@ impl ControlPlane {
             "contexts": [{ "name": "test", "context": { "cluster": "test", "user": "admin" } }],
         });
         fs::write(setting.folder.join("kubeconfig"), settings.to_string())?;
-        let (secure, api) = (addresses[0].clone(), addresses[1].clone());
+        let secure = addresses[0].clone();
+        let api = addresses[1].clone();
         Ok(ControlPlane {
             programs,
             kwok: None,

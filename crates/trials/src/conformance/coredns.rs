@@ -20,9 +20,11 @@ const SECOND: &str = "eyJob3N0IjoiMTkyLjAuMi4yIn0=";
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let program = on_path("coredns").ok_or_else(|| Missing("needs `coredns` on the PATH".to_owned()))?;
     let dig = setting.debian("bind9-dnsutils", || on_path("dig"))?;
-    let (mut cluster, dns) = (setting.cluster(3)?, free_addresses(1)?.remove(0));
+    let mut cluster = setting.cluster(3)?;
+    let dns = free_addresses(1)?.remove(0);
     // The claim of the address holds its UDP port, so CoreDNS gets the same port at another address of loopback.
-    let (port, endpoints) = (port(&dns), cluster.urls().replace(',', " "));
+    let port = port(&dns);
+    let endpoints = cluster.urls().replace(',', " ");
     let corefile = format!("test:{port} {{\nbind 127.0.0.2\nerrors\netcd {{\nendpoint {endpoints}\n}}\n}}\n");
     fs::write(setting.folder.join("Corefile"), corefile)?;
     let _coredns =

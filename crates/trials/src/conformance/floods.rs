@@ -18,7 +18,8 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         &["build", "-o", &program.to_string_lossy(), "./floods"],
     )?;
     let start = |name| Cluster::start(&setting.store, &setting.folder.join(name), 3);
-    let (cell, neighbour) = (start("cell")?, start("neighbour")?);
+    let cell = start("cell")?;
+    let neighbour = start("neighbour")?;
     let mut command = isolated(&program, &setting.folder);
     command.args([
         "-replica",

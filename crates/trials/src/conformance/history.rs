@@ -20,7 +20,8 @@ pub(super) struct History {
 impl History {
     /// Starts clients that connect as this etcdctl does.
     pub(super) fn start(setting: &Setting, like: &Control, flags: &str) -> Result<History> {
-        let (program, log) = (setting.cache()?.join("history"), setting.folder.join("history.log"));
+        let program = setting.cache()?.join("history");
+        let log = setting.folder.join("history.log");
         go_programs::go(
             &setting.source("side-by-side"),
             &["build", "-o", &program.to_string_lossy(), "./history"],

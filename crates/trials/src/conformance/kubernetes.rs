@@ -53,7 +53,8 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         stop.store(true, Ordering::Relaxed);
         (changed, writer.join())
     });
-    let (kills, (acknowledged, failed)) = (changed?, marks.ok().context("the writer failed")?);
+    let kills = changed?;
+    let (acknowledged, failed) = marks.ok().context("the writer failed")?;
     let written = acknowledged.len();
     tally.notes.push(format!(
         "{kills} leaders killed; of the writes meanwhile, {written} succeeded, {failed} failed"
@@ -115,7 +116,8 @@ pub(super) fn moved(setting: &Setting, tally: &mut Tally) -> Result<()> {
         plane.kubectl("scale deployment web --replicas 20")?;
         within(180, || pods_are(&plane, 20, "web:1"))
     })?;
-    let (stop, listed) = (AtomicBool::new(false), relists(&plane)?);
+    let stop = AtomicBool::new(false);
+    let listed = relists(&plane)?;
     let (moved, marks) = thread::scope(|scope| {
         let writer = scope.spawn(|| write_marks(&plane.api, &stop));
         let moved = [("switch", 40), ("switch --back", 10)].into_iter().try_for_each(|(order, count)| {
@@ -197,7 +199,8 @@ fn pods_are(plane: &ControlPlane, count: usize, image: &str) -> Result<()> {
 
 /// Returns the names of those that were acknowledged, and the number of the others.
 fn write_marks(api: &str, stop: &AtomicBool) -> (BTreeSet<String>, usize) {
-    let (mut acknowledged, mut failed) = (BTreeSet::new(), 0);
+    let mut acknowledged = BTreeSet::new();
+    let mut failed = 0;
     while !stop.load(Ordering::Relaxed) {
         let name = format!("mark-{}", acknowledged.len() + failed);
         match http::post(api, MARKS, &json!({ "metadata": { "name": name, "labels": { "mark": "" } } })) {

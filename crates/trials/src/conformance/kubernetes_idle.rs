@@ -77,7 +77,8 @@ fn cores_of(name: &str, setting: &Setting, options: &str, tally: &mut Tally) -> 
         tally.step(&format!("{NODES} nodes rest on {name}"), || measure(&setting, options))?;
     let mut all = Used::default();
     cores.values().for_each(|used| all.add(*used, 1.0));
-    let (total, kernel) = (all.total(), all.kernel);
+    let total = all.total();
+    let kernel = all.kernel;
     tally.notes.push(format!(
         "{name}: {total:.3} cores, {kernel:.3} of them in the kernel, for {writes:.0} writes in {entries:.0} \
          entries a second; a heartbeat takes {heartbeat_ms:.1} ms"
@@ -96,9 +97,12 @@ fn measure(setting: &Setting, options: &str) -> Result<Measured> {
     plane.start(&cluster.urls(), "")?;
     plane.add_nodes(NODES)?;
     thread::sleep(SETTLE);
-    let (earlier, before, began) = (counts(&cluster, &plane)?, processor_seconds(&cluster)?, Instant::now());
+    let earlier = counts(&cluster, &plane)?;
+    let before = processor_seconds(&cluster)?;
+    let began = Instant::now();
     thread::sleep(MEASURE);
-    let (after, seconds) = (processor_seconds(&cluster)?, began.elapsed().as_secs_f64());
+    let after = processor_seconds(&cluster)?;
+    let seconds = began.elapsed().as_secs_f64();
     let later = counts(&cluster, &plane)?;
     let mut cores = ByThread::new();
     for (sample, sign) in [(after, 1.0), (before, -1.0)] {

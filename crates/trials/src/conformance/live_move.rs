@@ -92,7 +92,8 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
 
 fn locks_at_all_replicas(pair: &Pair<'_>, ttl: u32) -> Result<Vec<Running>> {
     let hold = |replica: usize| {
-        let (control, name) = (pair.client_of(replica)?, format!("held-{ttl}-{replica}"));
+        let control = pair.client_of(replica)?;
+        let name = format!("held-{ttl}-{replica}");
         let holder = control.start(&name, &format!("lock {name} --ttl {ttl}"))?;
         holder.prints(&format!("{name}/")).map(|()| holder)
     };
@@ -238,8 +239,9 @@ fn move_from_slow_etcd(setting: &Setting, store: &Store, minor: u32, tally: &mut
 
 fn follow_full_load(setting: &Setting, pair: &Pair<'_>, tally: &mut Tally) -> Result<()> {
     let [direct, _] = pair.clients()?;
-    let (history, began, mut most) =
-        (History::start(setting, &direct, "-clients 128 -pause 0s")?, Instant::now(), 0);
+    let history = History::start(setting, &direct, "-clients 128 -pause 0s")?;
+    let began = Instant::now();
+    let mut most = 0;
     let first = pair.etcd.revision(0)?;
     while began.elapsed() < FULL_LOAD {
         let theirs = pair.etcd.revision(0)?;

@@ -97,8 +97,11 @@ const SUITES: &[Suite] = &[
 ];
 
 pub(crate) fn run(mut arguments: lexopt::Parser) -> Result<ExitCode> {
-    let (mut program, mut only, mut quick) = (None, Vec::new(), false);
-    let (mut on_etcd, mut on_consul) = (false, false);
+    let mut program = None;
+    let mut only = Vec::new();
+    let mut quick = false;
+    let mut on_etcd = false;
+    let mut on_consul = false;
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("program") => program = Some(PathBuf::from(arguments.value()?)),

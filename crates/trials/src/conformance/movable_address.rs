@@ -13,9 +13,10 @@ pub(super) struct MovableAddress {
 
 impl MovableAddress {
     pub(super) fn to(target: &str) -> io::Result<Self> {
-        let (listener, target) =
-            (TcpListener::bind("127.0.0.1:0")?, Arc::new(Mutex::new((target.to_owned(), Vec::new()))));
-        let (own, shared) = (listener.local_addr()?.to_string(), Arc::clone(&target));
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let target = Arc::new(Mutex::new((target.to_owned(), Vec::new())));
+        let own = listener.local_addr()?.to_string();
+        let shared = Arc::clone(&target);
         let forward = move |client: TcpStream| {
             let mut target = shared.lock().unwrap_or_else(PoisonError::into_inner);
             let server = TcpStream::connect(&target.0)?;

@@ -68,10 +68,8 @@ fn import(setting: &Setting, etcd: &Store, tally: &mut Tally) -> Result<()> {
 
 /// kine makes no snapshots, and accepts only the transactions of Kubernetes.
 fn import_from_kine(setting: &Setting, tally: &mut Tally) -> Result<()> {
-    let (mut kine, address) = (
-        isolated(setting.with_go(go_programs::kine)?.join("kine"), &setting.folder),
-        free_addresses(1)?.remove(0),
-    );
+    let mut kine = isolated(setting.with_go(go_programs::kine)?.join("kine"), &setting.folder);
+    let address = free_addresses(1)?.remove(0);
     kine.args([
         "--listen-address",
         &address,
@@ -81,7 +79,8 @@ fn import_from_kine(setting: &Setting, tally: &mut Tally) -> Result<()> {
         "sqlite://kine.db",
     ]);
     let _kine = Process::start(kine, &setting.folder.join("kine.log"), Output::Log)?;
-    let (theirs, list) = (Control::new(setting, &address)?, "get /registry/ --prefix --write-out json");
+    let theirs = Control::new(setting, &address)?;
+    let list = "get /registry/ --prefix --write-out json";
     within(60, || theirs.run(list))?;
     // More than a page, and one key with a lease.
     for number in 0..520 {
@@ -107,7 +106,8 @@ fn import_from_kine(setting: &Setting, tally: &mut Tally) -> Result<()> {
             };
             anyhow::Ok(Vec::from_iter(listed["kvs"].as_array().context("no keys")?.iter().map(facts)))
         };
-        let (expected, got) = (keys(&theirs)?, keys(&copy)?);
+        let expected = keys(&theirs)?;
+        let got = keys(&copy)?;
         ensure!(expected.len() >= 520 && expected == got, "{} keys for {}", got.len(), expected.len());
         copy.prints("get outside", "outside\n1")?;
         copy.prints("lease timetolive e10", "granted with TTL(3600s)")
@@ -134,7 +134,8 @@ fn same(setting: &Setting, original: &Cluster, copy: &Cluster, lease: &str) -> R
         let revision = cluster.revision(0)?;
         anyhow::Ok((revision, cluster.hash(0, revision)?))
     };
-    let (expected, got) = (facts(original)?, facts(copy)?);
+    let expected = facts(original)?;
+    let got = facts(copy)?;
     ensure!(expected == got, "revision, HashKV and compaction are {got:?} instead of {expected:?}");
     let control = Control::new(setting, copy.address(0))?;
     control.prints("get a --rev 6", "a\n1\n")?;

@@ -130,10 +130,13 @@ pub(super) fn moved(setting: &Setting, tally: &mut Tally) -> Result<()> {
 /// Patroni uses one address, which follows each planned switch between two cells some seconds late.
 pub(super) fn between_regions(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let mut servers = Servers::install(setting)?;
-    let (names, ports) = (["north", "south"], free_addresses(4)?);
+    let names = ["north", "south"];
+    let ports = free_addresses(4)?;
     let clients = |cell: usize| &ports[2 * cell];
     let start = |cell: usize| {
-        let (name, clients, peers) = (names[cell], clients(cell), &ports[2 * cell + 1]);
+        let name = names[cell];
+        let clients = clients(cell);
+        let peers = &ports[2 * cell + 1];
         let line = format!(
             "server --bootstrap --cell {name} --replica 1 --data {name} --members 1={peers}/{clients} --peers-listen {peers} \
              --clients-listen {clients}"
@@ -142,7 +145,8 @@ pub(super) fn between_regions(setting: &Setting, tally: &mut Tally) -> Result<()
         server.args(line.split(' '));
         Process::start(server, &setting.folder.join(format!("{name}.log")), Output::Log)
     };
-    let (_cells, address) = ([start(0)?, start(1)?], MovableAddress::to(clients(0))?);
+    let _cells = [start(0)?, start(1)?];
+    let address = MovableAddress::to(clients(0))?;
     let in_cell = |cell: usize, line: &str| {
         within(60, || setting.bramah(&format!("--addresses {} {line}", clients(cell))))
     };
@@ -180,8 +184,9 @@ pub(super) fn behind_the_proxy(setting: &Setting, tally: &mut Tally) -> Result<(
         tally.leave_out(&[("the proxy", "it is a command of Bramah")]);
         return Ok(());
     }
-    let (mut servers, cluster, front) =
-        (Servers::install(setting)?, setting.cluster(3)?, free_addresses(1)?.remove(0));
+    let mut servers = Servers::install(setting)?;
+    let cluster = setting.cluster(3)?;
+    let front = free_addresses(1)?.remove(0);
     servers.configure(&cluster)?;
     let cell = format!("--addresses {}", cluster.address(0));
     for (server, role) in ["primary", "replica", "replica"].into_iter().enumerate() {
@@ -355,7 +360,8 @@ impl Servers {
 
     fn stays_primary(&self, server: usize, seconds: u64) -> Result<()> {
         let timeline = || anyhow::Ok(http::get(&self.addresses[2 * server], "/primary")?["timeline"].take());
-        let (before, end) = (timeline()?, Instant::now() + Duration::from_secs(seconds));
+        let before = timeline()?;
+        let end = Instant::now() + Duration::from_secs(seconds);
         while Instant::now() < end {
             ensure!(timeline()? == before, "it was promoted anew");
             thread::sleep(Duration::from_millis(500));

@@ -45,7 +45,8 @@ impl Pebble {
         }});
         fs::write(folder.join("pebble.json"), settings.to_string())?;
         // The claim of the address holds its UDP port, so the DNS server gets the same port at another address of loopback.
-        let (dns, log) = (format!("127.0.0.2:{}", port(dns)), folder.join("pebble.log"));
+        let dns = format!("127.0.0.2:{}", port(dns));
+        let log = folder.join("pebble.log");
         let only_dns = format!(
             "-dnsserver={dns} -management={dns_control} -defaultIPv6= -http01= -https01= -doh= -tlsalpn01="
         );

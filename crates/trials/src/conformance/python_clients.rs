@@ -52,7 +52,8 @@ pub(super) fn tooz(setting: &Setting, tally: &mut Tally) -> Result<()> {
 }
 
 pub(super) fn etcd3(setting: &Setting, tally: &mut Tally) -> Result<()> {
-    let (etcd, python) = (setting.with_go(go_programs::etcd)?, setting.python("etcd3")?);
+    let etcd = setting.with_go(go_programs::etcd)?;
+    let python = setting.python("etcd3")?;
     // Only the source package contains the tests.
     let downloads = setting.cache()?.join("python");
     let archive = downloads.join(format!("etcd3-{ETCD3}.tar.gz"));

@@ -34,7 +34,8 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
         bail!(Missing("needs Bramah, and `rclone` 1.65 or newer".to_owned()));
     }
     let site = Site::new(setting)?;
-    let (mut east, west) = (Region::start(&site, "east")?, Region::start(&site, "west")?);
+    let mut east = Region::start(&site, "east")?;
+    let west = Region::start(&site, "west")?;
     let mut record = Record::default();
     tally.step("set up", || {
         for (one, other) in [(&east, &west), (&west, &east)] {
@@ -87,7 +88,8 @@ fn switch(record: &mut Record, from: &Region<'_>, to: &Region<'_>) -> Result<()>
 }
 
 fn undo_deletion(record: &mut Record, east: &Region<'_>, west: &Region<'_>) -> Result<()> {
-    let (site, client) = (east.site, east.etcdctl("app")?);
+    let site = east.site;
+    let client = east.etcdctl("app")?;
     client.run("put app/setting old")?;
     client.run("del --prefix app/")?;
     client.run("put app/setting new")?;
@@ -125,7 +127,8 @@ struct Site<'a> {
 
 impl<'a> Site<'a> {
     fn new(setting: &'a Setting) -> Result<Self> {
-        let (folder, s3) = (&setting.folder, free_addresses(1)?.remove(0));
+        let folder = &setting.folder;
+        let s3 = free_addresses(1)?.remove(0);
         fs::create_dir_all(folder.join("s3/backups"))?;
         let mut rclone = isolated("rclone", folder);
         let keys = S3_KEYS.map(|(_, key)| key).join(",");
@@ -177,7 +180,8 @@ impl<'a> Region<'a> {
     }
 
     fn start_replicas(&mut self) -> Result<()> {
-        let (name, data) = (self.name, self.data);
+        let name = self.name;
+        let data = self.data;
         for index in 0..self.members.len() {
             let server = self.site.setting.store.arguments_in(name, &self.members, index);
             let line = format!(

@@ -70,8 +70,10 @@ fn sources(setting: &Setting) -> Result<PathBuf> {
     let mut copy = command("cp", &["-R"]);
     copy.arg(download(setting, &folder)?).arg(&sources);
     setting.install(copy)?;
-    let (settings, manifest) = (sources.join("tests/testing.rs"), sources.join("Cargo.toml"));
-    let (text, fixed) = (fs::read_to_string(&settings)?, r#""localhost:2379""#);
+    let settings = sources.join("tests/testing.rs");
+    let manifest = sources.join("Cargo.toml");
+    let text = fs::read_to_string(&settings)?;
+    let fixed = r#""localhost:2379""#;
     ensure!(text.contains(fixed), "{} names no address", settings.display());
     fs::write(settings, text.replace(fixed, r#"env!("TEST_ENDPOINT")"#))?;
     // The cache may lie below a workspace.

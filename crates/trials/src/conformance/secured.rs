@@ -68,7 +68,8 @@ pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let anonymous = client("--cacert ca.pem")?;
     let [root, robot] =
         ["root", "robot"].map(|user| client(&format!("--cacert ca.pem --cert {user}.pem --key {user}.pem")));
-    let (root, robot) = (root?, robot?);
+    let root = root?;
+    let robot = robot?;
     within(60, || root.run("del nothing"))?;
     play(
         &anonymous,

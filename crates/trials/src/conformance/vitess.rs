@@ -20,8 +20,8 @@ const STAND_IN: &str = "#!/bin/sh\nclients=127.0.0.1:${8##*:} peers=127.0.0.1:${
 pub(super) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let module = setting.with_go(go_programs::vitess_module)?;
     let mut test = isolated(build(&module, "vitess.io/vitess/go/vt/topo/etcd2topo")?, &setting.folder);
-    let (script, arguments) =
-        (setting.folder.join("etcd"), setting.store.arguments(&[Member::new("$clients", "$peers")], 0));
+    let script = setting.folder.join("etcd");
+    let arguments = setting.store.arguments(&[Member::new("$clients", "$peers")], 0);
     fs::write(&script, format!("{STAND_IN} {arguments}\n"))?;
     fs::set_permissions(script, fs::Permissions::from_mode(0o755))?;
     test.env("PATH", &setting.folder).env("STORE_PROGRAM", setting.store.program());

@@ -24,7 +24,8 @@ const OUTAGE_ALERTS: [&str; 2] = ["BramahReplicaDown", "BramahNoLeader"];
 
 pub(super) fn problems(root: &Path, program: &Path) -> Result<Vec<String>> {
     // Only a cell with backups has all metrics.
-    let (bramah, scratch) = (Bramah::at(program)?.with_archive(), Scratch::new(&workspace::target(root)?)?);
+    let bramah = Bramah::at(program)?.with_archive();
+    let scratch = Scratch::new(&workspace::target(root)?)?;
     let mut cell = Cell::start(&bramah, &scratch.folder.join("cell"))?;
     let addresses = cell.addresses();
     let targets: Vec<&str> = addresses.split(',').collect();

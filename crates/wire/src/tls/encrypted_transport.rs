@@ -59,7 +59,8 @@ impl Transport for TlsTransport {
             return self.inner.connect_resolved(address, resolved);
         };
         let inner = Arc::clone(&self.inner);
-        let (address, resolved) = (address.to_owned(), resolved.to_owned());
+        let address = address.to_owned();
+        let resolved = resolved.to_owned();
         Box::pin(async move {
             let stream = inner.connect_resolved(&address, &resolved).await?;
             // The certificate must name the host, not the address that it resolved to.
@@ -71,7 +72,8 @@ impl Transport for TlsTransport {
     }
 
     fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
-        let (listening, acceptor) = (self.inner.listen(address), self.acceptor.clone());
+        let listening = self.inner.listen(address);
+        let acceptor = self.acceptor.clone();
         Box::pin(async move {
             let listener = listening.await?;
             Ok(match acceptor {

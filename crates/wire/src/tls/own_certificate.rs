@@ -33,7 +33,8 @@ pub(super) fn renewal_check(
 fn check_dates(files: &CertificateFiles) -> Result<(), TlsError> {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
     let chain = certificates(&files.certificates, "certificates")?;
-    let (own, no_roots) = (ParsedCertificate::try_from(&chain[0])?, RootCertStore::empty());
+    let own = ParsedCertificate::try_from(&chain[0])?;
+    let no_roots = RootCertStore::empty();
     // Its authority may be unknown here. rustls checks the dates before it looks for one.
     match verify_server_cert_signed_by_trust_anchor(&own, &no_roots, &[], UnixTime::now(), &[]) {
         Err(Error::InvalidCertificate(

@@ -99,7 +99,9 @@ fn announce(
     source: &Source,
     dns: Option<&dns::Server>,
 ) -> Result<(), Failure> {
-    let (count, routes, admin) = (source.instances(), source.routes(), proxy.admin_address());
+    let count = source.instances();
+    let routes = source.routes();
+    let admin = proxy.admin_address();
     let described = |listener: &Listener| match listener {
         Listener::Tls(address) => (format!("{address} (TLS)"), json!({ "address": address, "tls": true })),
         Listener::Tcp(address, route) => {

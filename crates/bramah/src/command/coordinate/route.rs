@@ -195,8 +195,8 @@ async fn explain(
         (None, Some(status)) => format!("responds with {status}"),
         (None, None) => format!("forwards {sent} to"),
     };
-    let (mut lines, mut targets) =
-        (vec![format!("the route {} at line {} {outcome}", route.name, route.line)], Vec::new());
+    let mut lines = vec![format!("the route {} at line {} {outcome}", route.name, route.line)];
+    let mut targets = Vec::new();
     if !route.guards().is_empty() {
         lines[0] = format!("after checking {}, {}", route.guards().join(" and "), lines[0]);
     }

@@ -200,8 +200,9 @@ async fn put(
     key: &StoreKey,
 ) -> Result<(String, Value), Failure> {
     let certificate = seal_files(files, key).map_err(|error| Failure::usage(error.to_string()))?;
-    let (names, expires, file) =
-        (certificate.names.clone(), certificate.not_after, file_of_given(&certificate.names[0]));
+    let names = certificate.names.clone();
+    let expires = certificate.not_after;
+    let file = file_of_given(&certificate.names[0]);
     if expires <= now() {
         return Err(Failure::usage(format!("the certificate has expired at {}", time(Some(expires)))));
     }

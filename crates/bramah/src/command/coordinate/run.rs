@@ -194,8 +194,8 @@ impl Service<'_> {
     }
 
     async fn until_well(&self, check: &Check) {
-        let (pause, mut report_at) =
-            (check.interval().min(FIRST_CHECKS), Some(Instant::now() + REPORT_CHECK_AFTER));
+        let pause = check.interval().min(FIRST_CHECKS);
+        let mut report_at = Some(Instant::now() + REPORT_CHECK_AFTER);
         loop {
             let observed = probe(&self.instance, check).await;
             if observed.health != Health::Critical {

@@ -219,7 +219,8 @@ async fn list(shared: &Shared) -> Result<(), Failure> {
 }
 
 async fn services(registry: &Registry) -> Result<(Vec<String>, Arc<Snapshot>, Vec<Arc<str>>), Error> {
-    let (names, snapshot) = (registry.services().await?, registry.lookup_all().await?);
+    let names = registry.services().await?;
+    let snapshot = registry.lookup_all().await?;
     let unchecked = unchecked(registry, &snapshot).await;
     Ok((names, snapshot, unchecked))
 }

@@ -58,7 +58,8 @@ async fn follow(
         request = request.after_revision(revision);
     }
     let Some(watch) = signals.unless_asked_to_end(request.into_future()).await else { return Ok(()) };
-    let (mut watch, mut told) = (watch?, 0);
+    let mut watch = watch?;
+    let mut told = 0;
     while args.count.is_none_or(|count| told < count) && !signals.asked_to_end() {
         let Some(event) = signals.unless_asked_to_end(watch.next()).await else { break };
         let event = event?;

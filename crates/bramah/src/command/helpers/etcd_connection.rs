@@ -55,7 +55,8 @@ impl Connection {
         tls: &ClientTls,
         limit: Duration,
     ) -> Result<Connection, Failure> {
-        let (transport, mut errors) = (transport(tls)?, Vec::new());
+        let transport = transport(tls)?;
+        let mut errors = Vec::new();
         for address in addresses {
             let answered = async {
                 let client = Client::connect(&transport, address).await?;

@@ -48,8 +48,8 @@ pub(crate) async fn explaining_wait<T>(client: &Client, name: &str, acquire: imp
 
 /// Why and until when the lock of a node is withheld, if it is.
 pub(crate) async fn withheld(client: &Client, name: &str) -> Option<String> {
-    let (page, path) =
-        (client.lock_page().below(name).limit(1).await.ok()?, format!("{}/", in_own_cell(name)));
+    let page = client.lock_page().below(name).limit(1).await.ok()?;
+    let path = format!("{}/", in_own_cell(name));
     let covering = page
         .withheld
         .into_iter()
@@ -202,7 +202,8 @@ pub(crate) async fn checking_early<T>(
 async fn former_holders(client: &Client, name: &str) -> Result<HashSet<u64>, Error> {
     let own = client.session().map_or(0, |session| session.session);
     let its_name = format!(", {})", session_name(name));
-    let (mut found, mut after) = (HashSet::new(), 0);
+    let mut found = HashSet::new();
+    let mut after = 0;
     loop {
         let page = match client.session_page().after(after).limit(PAGE).await {
             // A caller that may not see the sessions relies on the lock alone.

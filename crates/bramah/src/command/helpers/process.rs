@@ -30,7 +30,8 @@ impl Signals {
         let listen = |kind| {
             signal(kind).map_err(|error| Failure::refused(format!("cannot listen for signals: {error}")))
         };
-        let (interrupt, terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+        let interrupt = listen(SignalKind::interrupt())?;
+        let terminate = listen(SignalKind::terminate())?;
         let hears_it = !is_ignored(rustix::process::Signal::HUP);
         let hang_up = hears_it.then(|| listen(SignalKind::hangup())).transpose()?;
         Ok(Self { interrupt, terminate, hang_up, had_terminal: has_terminal(), last: None })

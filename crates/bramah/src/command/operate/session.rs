@@ -135,7 +135,8 @@ fn describe(details: &SessionDetails) -> String {
     let SessionDetails { session, client, principal, address, handles, .. } = details;
     let principal = if principal.is_empty() { "anonymous" } else { principal };
     let from = address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
-    let (client, open) = (client.escape_debug(), since(details.open_for_ms));
+    let client = client.escape_debug();
+    let open = since(details.open_for_ms);
     let mut lines = vec![format!("session {session} of {client} ({principal}){from}, open for {open}")];
     lines.extend(details.revoked.then(|| "  was ended, and waits for its client or its lease".to_owned()));
     lines.extend(handles.iter().map(|OpenHandle { path, holding, waiting, ephemeral, .. }| {

@@ -44,7 +44,9 @@ async fn resume(
     force: bool,
     forget_leases: bool,
 ) -> Result<(String, Value), Failure> {
-    let (mut paused, mut mirrors, mut lines) = (client.mirrors().await?, Vec::new(), Vec::new());
+    let mut paused = client.mirrors().await?;
+    let mut mirrors = Vec::new();
+    let mut lines = Vec::new();
     paused.retain(|mirror| mirror.restored);
     for mirror in &paused {
         if let Some((line, preview)) = confirm_resuming(client, &mirror.target, consent).await? {
@@ -52,7 +54,8 @@ async fn resume(
             mirrors.push(preview);
         }
     }
-    let (is_fenced, (undone, silent)) = (client.is_fenced().await?, client.undone_switches().await?);
+    let is_fenced = client.is_fenced().await?;
+    let (undone, silent) = client.undone_switches().await?;
     let has_given_up = force && !consent.dry_run && !silent.is_empty();
     for (cell, error) in silent {
         let why = format!("{cell} cannot show that this cell owns its data: {error}");
@@ -125,7 +128,8 @@ async fn redo_switches(
     dry_run: bool,
     force: bool,
 ) -> Result<Vec<String>, Failure> {
-    let (mut lines, becomes) = (Vec::new(), if dry_run { "would become" } else { "is now" });
+    let mut lines = Vec::new();
+    let becomes = if dry_run { "would become" } else { "is now" };
     for switch @ UndoneSwitch { target, cell, .. } in undone {
         match if dry_run { Ok(()) } else { client.redo_switch(switch).await } {
             Ok(()) => lines.push(format!(
@@ -163,7 +167,8 @@ fn added(name: &str, before: &CellMap, after: &CellMap) -> String {
 }
 
 fn list_cells(map: &CellMap) -> (String, Value) {
-    let (mut table, mut cells) = (table::new(["cell", "history", "addresses"]), Vec::new());
+    let mut table = table::new(["cell", "history", "addresses"]);
+    let mut cells = Vec::new();
     table.add_row([&map.name, &format!("{:016x}", map.history), "(this cell)"]);
     for cell in &map.cells {
         let history = format!("{:016x}", cell.history);

@@ -124,7 +124,8 @@ fn name_server(member: &MemberAddresses) -> Option<dns::NameServer> {
 
 /// The settings for the library.
 fn server_config(settings: Settings) -> ServerConfig {
-    let (dns, usual) = (dns(&settings), Tuning::default());
+    let dns = dns(&settings);
+    let usual = Tuning::default();
     let members = settings.members.into_iter().map(|member| {
         let addresses = Member { peer_address: member.peers, client_address: member.clients };
         (member.id, addresses)
@@ -178,7 +179,8 @@ fn log_format(settings: &Settings) -> LogFormat {
     if !settings.log_json {
         return LogFormat::Text;
     }
-    let (cell, replica) = (Value::from(settings.cell.as_str()), Value::from(settings.replica));
+    let cell = Value::from(settings.cell.as_str());
+    let replica = Value::from(settings.replica);
     LogFormat::Json(Map::from_iter([("cell".to_owned(), cell), ("replica".to_owned(), replica)]))
 }
 

@@ -94,7 +94,8 @@ fn as_json(info: &CertificateInfo) -> serde_json::Value {
 
 /// Creates an authority in this folder, and returns the file with its certificate.
 pub(crate) fn create_authority(folder: &Path) -> Result<PathBuf, Failure> {
-    let (file, key) = (folder.join(AUTHORITY), folder.join(AUTHORITY_KEY));
+    let file = folder.join(AUTHORITY);
+    let key = folder.join(AUTHORITY_KEY);
     let (_, signed) = Authority::create("Bramah authority", AUTHORITY_VALID)?;
     std::fs::create_dir_all(folder).map_err(|error| cannot_write(folder, &error))?;
     for (path, text, mode) in [(&key, &signed.key, SECRET), (&file, &signed.certificate, PUBLIC)] {
@@ -167,7 +168,8 @@ pub struct LocalFiles {
 impl LocalFiles {
     /// Creates what is missing in `folder`, and a new certificate for the replicas.
     pub fn create(folder: &Path, cell: &str) -> Result<Self, Failure> {
-        let (authority_file, member) = (folder.join(AUTHORITY), folder.join("member.pem"));
+        let authority_file = folder.join(AUTHORITY);
+        let member = folder.join("member.pem");
         if !authority_file.exists() {
             create_authority(folder)?;
         }

@@ -67,7 +67,8 @@ impl CallCounts {
     }
 
     pub(super) fn to_text(&self, title: &str) -> String {
-        let (p50, p99) = (self.milliseconds(0.5), self.milliseconds(0.99));
+        let p50 = self.milliseconds(0.5);
+        let p99 = self.milliseconds(0.99);
         let mut text = format!(
             "{title}\n  {} requests, {} failed; p50 {p50:.1} ms, p99 {p99:.1} ms",
             self.total(),
@@ -98,7 +99,8 @@ pub(super) struct Callers {
 
 impl Callers {
     pub(super) fn start(proxy: SocketAddr, count: u64) -> Self {
-        let (proxy, counts) = (watch::Sender::new(proxy), Arc::<Mutex<CallCounts>>::default());
+        let proxy = watch::Sender::new(proxy);
+        let counts = Arc::<Mutex<CallCounts>>::default();
         let mut tasks = JoinSet::new();
         for _ in 0..count {
             tasks.spawn(call(proxy.subscribe(), Arc::clone(&counts)));
@@ -152,7 +154,10 @@ async fn ask(address: SocketAddr, connection: &mut Option<BufReader<TcpStream>>)
         }
     };
     stream.write_all(REQUEST).await?;
-    let (mut line, mut length, mut is_good, mut ends) = (String::new(), 0, false, false);
+    let mut line = String::new();
+    let mut length = 0;
+    let mut is_good = false;
+    let mut ends = false;
     while stream.read_line(&mut line).await? > 2 {
         let lower = line.trim_end().to_ascii_lowercase();
         is_good |= lower.starts_with("http/1.1 200");

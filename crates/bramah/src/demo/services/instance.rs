@@ -30,7 +30,8 @@ impl HttpInstance {
         let listener = TcpListener::bind("127.0.0.1:0").await;
         let listener = listener.map_err(|error| Failure::refused(format!("cannot listen: {error}")))?;
         let address = listener.local_addr().map_err(|error| Failure::refused(error.to_string()))?;
-        let (name, delay_ms) = (format!("{service}-{number}"), Arc::new(AtomicU64::new(0)));
+        let name = format!("{service}-{number}");
+        let delay_ms = Arc::new(AtomicU64::new(0));
         let serving = tokio::spawn(serve(listener, name.clone(), Arc::clone(&delay_ms)));
         let instance = Instance::new(address.ip().to_string(), address.port());
         let registration = client.registry().register(service, &name, instance).await?;

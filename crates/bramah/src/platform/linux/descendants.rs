@@ -80,8 +80,10 @@ impl Process {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", process.as_raw_nonzero())).ok()?;
         // The name before may contain parentheses and blanks; proc_pid_stat(5) describes the fields.
         let mut fields = stat.rsplit(')').next()?.split_whitespace().skip(1).map(str::parse::<i32>);
-        let (parent, group, _session, _terminal) =
-            (fields.next()?.ok()?, fields.next()?.ok()?, fields.next()?, fields.next()?);
+        let parent = fields.next()?.ok()?;
+        let group = fields.next()?.ok()?;
+        let _session = fields.next()?;
+        let _terminal = fields.next()?;
         Some(Self { parent, group, foreground: fields.next()?.ok()? })
     }
 }

@@ -39,8 +39,10 @@ pub(crate) async fn raise_version_when_possible(
 /// Dropping this in the middle is like the deadline of a proposal: the version already counts as proposed, so no older
 /// program is let in.
 async fn raise_to_newest(reconfiguration: &Reconfiguration) {
-    let (versions, mut logged) = (reconfiguration.versions(), None);
-    let (mut first_tries, mut backoff) = (0, Backoff::default());
+    let versions = reconfiguration.versions();
+    let mut logged = None;
+    let mut first_tries = 0;
+    let mut backoff = Backoff::default();
     while versions.current() < versions.newest() {
         if !reconfiguration.holds_first_requests() {
             // No request has to wait for members that may be silent.

@@ -54,7 +54,8 @@ impl Peer {
             return;
         }
         self.checked = Some((file.checksum(), Instant::now()));
-        let (member, snapshots) = (self.target, self.network.snapshots.clone());
+        let member = self.target;
+        let snapshots = self.network.snapshots.clone();
         let path = file.path().display().to_string();
         let looked =
             disk::run(&self.network.links.local.world.disk, move || Ok(snapshots.look_for_damage(&file)))
@@ -74,10 +75,13 @@ impl Peer {
         vote: VoteOf<TypeConfig>,
         file: SnapshotFile,
     ) -> Result<SnapshotResponse<TypeConfig>, Status> {
-        let (cell_id, to) = (self.network.cell_id, self.target);
+        let cell_id = self.network.cell_id;
+        let to = self.target;
         let mut client = self.network.client(to, Lane::Data).await?;
-        let (vote, meta) = (vote.to_body(), file.meta().to_body());
-        let (length, checksum) = (file.length(), file.checksum());
+        let vote = vote.to_body();
+        let meta = file.meta().to_body();
+        let length = file.length();
+        let checksum = file.checksum();
         let mut question =
             tonic::Request::new(SnapshotOffsetRequest { cell_id, meta: meta.clone(), length, checksum, to });
         question.set_timeout(Duration::from_secs(10));
@@ -99,9 +103,11 @@ fn chunks(
     first: SnapshotChunk,
 ) -> impl Stream<Item = SnapshotChunk> {
     futures_util::stream::unfold(first, move |chunk| {
-        let (disk, file) = (Arc::clone(&disk), file.clone());
+        let disk = Arc::clone(&disk);
+        let file = file.clone();
         async move {
-            let (path, offset) = (file.path().to_owned(), chunk.offset);
+            let path = file.path().to_owned();
+            let offset = chunk.offset;
             let data = disk::run(&disk, move || file.read_at(offset, SNAPSHOT_CHUNK_BYTES)).await;
             let data = data
                 .inspect_err(

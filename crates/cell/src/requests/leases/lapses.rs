@@ -81,7 +81,8 @@ impl Leases {
     /// What the state lacks of the lapses that this leader knows. While there are any, there is a command even if it is empty,
     /// because the next leader continues from the time of the last entry. Call [`Leases::overdue`] with the same state first.
     pub(crate) fn next_lapses(&self, tenure: Tenure, state: &State) -> Option<RecordLapses> {
-        let (mut table, term) = (self.table.lock(), tenure.leader.term);
+        let mut table = self.table.lock();
+        let term = tenure.leader.term;
         if table.term != term || state.version() < LAPSE_VERSION {
             return None;
         }
@@ -101,7 +102,8 @@ impl Leases {
         loop {
             {
                 let mut table = self.table.lock();
-                let (term, rest) = (table.term, table.heard.len().saturating_sub(AT_ONCE));
+                let term = table.term;
+                let rest = table.heard.len().saturating_sub(AT_ONCE);
                 let lapses: Vec<_> = table.heard.drain(rest..).map(|id| (id, None)).collect();
                 if !lapses.is_empty() && !planted::is(Bug::RecordedEndStays) {
                     return RecordLapses { term, lapses };

@@ -74,7 +74,8 @@ impl DataFolder {
         let found = identity_in(&*disk, &path.join(LOG))
             .ok_or(FolderError::Damaged { path: path.join(IDENTITY), what })?;
         let owner = Owner { cell: cell.to_owned(), cell_id: found.cell_id, replica: found.replica };
-        let (entrance, later_lock) = (super::read_marker(&*disk, path)?, parking_lot::Mutex::default());
+        let entrance = super::read_marker(&*disk, path)?;
+        let later_lock = parking_lot::Mutex::default();
         let (id, place) = Default::default();
         Ok(Self { id, place, disk, path: path.to_owned(), owner, lock, new: false, entrance, later_lock })
     }
@@ -106,7 +107,8 @@ impl DataFolder {
         owner: &Owner,
         entrance: Entrance,
     ) -> Result<Option<String>, FolderError> {
-        let (_lock, aside) = (lock(disk, path)?, path.join(DAMAGED));
+        let _lock = lock(disk, path)?;
+        let aside = path.join(DAMAGED);
         // The leader takes a voter for a learner while an earlier repair is unfinished.
         let entrance = super::read_marker(disk, path)
             .ok()
@@ -182,7 +184,8 @@ impl DataFolder {
     /// # Errors
     /// Also if the path now leads to the folder of another replica, which must not be touched.
     pub(crate) fn restore_identity(&self, has_entered: bool) -> Result<Option<String>, FolderError> {
-        let (disk, path) = (&*self.disk, &*self.path);
+        let disk = &*self.disk;
+        let path = &*self.path;
         let finding = match read_identity(disk, path) {
             Ok((found, stage, _)) => {
                 return super::check_is_usable(path, &found, stage, self.owner.clone()).map(|()| None);

@@ -77,7 +77,8 @@ pub(super) fn prepare(disk: &dyn Disk, folder: &Path) -> io::Result<PathBuf> {
 
 /// See [`DataFolder::succeed`].
 pub(super) fn succeed(disk: &dyn Disk, folder: &Path) -> Result<Succession, FolderError> {
-    let (partial, ready) = (folder.join(PARTIAL), folder.join(READY));
+    let partial = folder.join(PARTIAL);
+    let ready = folder.join(READY);
     disk.rename(&partial, &ready).map_err(io_error("rename", &partial))?;
     disk.sync_directory(folder).map_err(io_error("sync", folder))?;
     take_place(disk, folder)

@@ -188,7 +188,8 @@ pub async fn run<R: Send + 'static>(
     if disk.blocks() {
         return tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?;
     }
-    let (before, after) = (disk.latency(), disk.latency());
+    let before = disk.latency();
+    let after = disk.latency();
     if before.is_zero() && after.is_zero() {
         return work();
     }
@@ -212,7 +213,8 @@ pub(crate) fn both<A: Send, B>(
         return (first(), second());
     }
     std::thread::scope(|scope| {
-        let (first, second) = (scope.spawn(first), second());
+        let first = scope.spawn(first);
+        let second = second();
         (first.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), second)
     })
 }

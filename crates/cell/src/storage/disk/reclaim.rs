@@ -71,8 +71,8 @@ mod tests {
         paths[1..].iter().for_each(|path| RealDisk.remove(path).unwrap());
         let [kept, read, _creator, unused] = files;
         drop([kept, read, finished, unused]);
-        let (steps, began) =
-            (|at: usize| observers[at].metadata().unwrap().len() / STEP_BYTES, Instant::now());
+        let steps = |at: usize| observers[at].metadata().unwrap().len() / STEP_BYTES;
+        let began = Instant::now();
         while steps(3) > 0 && began.elapsed() < Duration::from_secs(60) {
             thread::sleep(Duration::from_millis(5));
         }

@@ -34,7 +34,8 @@ impl DiskFile for PatchedFile {
             Err(error) if is_unreadable(&error) => {}
             read => return read,
         }
-        let (mut rest, mut at) = (buffer, offset);
+        let mut rest = buffer;
+        let mut at = offset;
         while !rest.is_empty() {
             let (page, later) = rest.split_at_mut(rest.len().min(PAGE_BYTES - at as usize % PAGE_BYTES));
             let end = at + page.len() as u64;

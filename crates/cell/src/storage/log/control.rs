@@ -66,7 +66,8 @@ impl Control {
         (newest, generation): (u64, u64),
         data: ControlData,
     ) -> Self {
-        let (took, saved) = (Duration::ZERO, Vec::new());
+        let took = Duration::ZERO;
+        let saved = Vec::new();
         Self { file, path, identity, generation, newest, is_behind: true, took, saved, data }
     }
 

@@ -36,7 +36,8 @@ impl Span {
 
 /// The log that ends with `last`, as far back as the runs tell without a hole.
 pub(crate) fn trace(last: LogId, runs: &[Run]) -> Run {
-    let (mut log, mut next) = (Run::new(), Some(last));
+    let mut log = Run::new();
+    let mut next = Some(last);
     while let Some(LogId { leader_id: leader, index: last }) = next {
         // A leader's entries are consecutive, whichever log they were found in.
         let own = runs.iter().flatten().filter(|span| span.leader == leader);

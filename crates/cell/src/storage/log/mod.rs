@@ -315,7 +315,8 @@ impl Log {
             maker: OnceLock::new(),
             _guard: guard,
         });
-        let ((writer_gone, writer_end), (maker_gone, maker_end)) = (oneshot::channel(), oneshot::channel());
+        let (writer_gone, writer_end) = oneshot::channel();
+        let (maker_gone, maker_end) = oneshot::channel();
         let start = |name, worker| {
             shared.disk.start(name, worker).map_err(LogError::io("start a thread for", folder))
         };
@@ -377,7 +378,8 @@ impl Log {
 
     /// The last index up to `within.end` that has this many bytes of log behind it, or else `within.start`.
     pub(crate) fn last_before(&self, bytes: u64, within: Range<u64>) -> u64 {
-        let (mut low, mut high) = (within.start, within.end);
+        let mut low = within.start;
+        let mut high = within.end;
         while low < high {
             let middle = high - (high - low) / 2;
             match self.bytes_since(middle + 1) >= bytes {
@@ -493,7 +495,8 @@ fn first_segment(
     // A replica that replaces its data on a full disk has only the room that its old files took.
     let room = disk.free_bytes(folder).map_or(u64::MAX, |free| round_segment(free / 2));
     let size = options.segment_bytes.min(FIRST_SEGMENT_BYTES).min(room);
-    let (new, path) = (folder.join("segment.partial"), folder.join(segment_name(1)));
+    let new = folder.join("segment.partial");
+    let path = folder.join(segment_name(1));
     let make = || -> io::Result<Arc<dyn DiskFile>> {
         let mut making = ZeroFill::begin(disk, new.clone(), size)?;
         while !making.step(URGENT_STEP_BYTES)? {}

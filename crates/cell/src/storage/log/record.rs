@@ -143,7 +143,9 @@ pub(super) fn encode(buffer: &mut Vec<u8>, seed: Seed, header: Header, payload: 
 
 /// Reads a header if the bytes look like one of this segment. [`verify`] decides whether it is one.
 pub(super) fn parse(seed: Seed, bytes: &[u8; HEADER_BYTES]) -> Option<Header> {
-    let (length, index, committed) = (u32_at(bytes, 0), u64_at(bytes, 16), u64_at(bytes, 40));
+    let length = u32_at(bytes, 0);
+    let index = u64_at(bytes, 16);
+    let committed = u64_at(bytes, 40);
     if u32_at(bytes, SEGMENT_FIELD) != seed.segment || length as usize > MAX_PAYLOAD_BYTES {
         return None;
     }

@@ -117,7 +117,8 @@ fn live_segments(
     control: &mut Control,
     found: &[u64],
 ) -> Result<Vec<u64>, LogError> {
-    let (first, last) = (control.data.first_segment, control.data.last_segment);
+    let first = control.data.first_segment;
+    let last = control.data.last_segment;
     if let Some(missing) = (first..=last).find(|sequence| found.binary_search(sequence).is_err()) {
         let path = folder.join(segment_name(missing));
         return Err(LogError::damaged(&path, 0, "the file is missing"));

@@ -72,11 +72,14 @@ impl Rewrite {
     fn write_segment(&mut self) -> io::Result<()> {
         let Salvage { disk, folder, identity, committed, .. } = &*self.old;
         self.control.last_segment += 1;
-        let (sequence, next_index) = (self.control.last_segment, self.last.map_or(0, |last| last.index + 1));
-        let (seed, mut bytes) = (Seed::new(*identity, sequence), vec![0; PAGE_BYTES]);
+        let sequence = self.control.last_segment;
+        let next_index = self.last.map_or(0, |last| last.index + 1);
+        let seed = Seed::new(*identity, sequence);
+        let mut bytes = vec![0; PAGE_BYTES];
         let mut push = |kind, log_id: LogId, payload: &[u8]| {
             // The whole file is on disk before it counts.
-            let (length, durable) = (payload.len() as u32, bytes.len() as u32);
+            let length = payload.len() as u32;
+            let durable = bytes.len() as u32;
             let committed = (*committed).min(log_id.index + 1);
             encode(&mut bytes, seed, Header { length, kind, log_id, committed, durable }, payload);
         };

@@ -62,8 +62,13 @@ impl Salvage {
         let live = control.as_ref().map(|it| it.first_segment..=it.last_segment);
         found.retain(|sequence| live.as_ref().is_none_or(|live| live.contains(sequence)));
         let (mut expected, newest) = live.map_or((0, 0), std::ops::RangeInclusive::into_inner);
-        let (folder, segments, copies) = (folder.to_owned(), BTreeMap::new(), BTreeMap::new());
-        let (runs, committed, next, gap) = (vec![Run::new()], 0, None, None);
+        let folder = folder.to_owned();
+        let segments = BTreeMap::new();
+        let copies = BTreeMap::new();
+        let runs = vec![Run::new()];
+        let committed = 0;
+        let next = None;
+        let gap = None;
         let mut salvage = Salvage {
             disk,
             folder,
@@ -136,7 +141,8 @@ impl Salvage {
         }
         let segment = Arc::new(Segment::new(self.identity, sequence, length, path, file));
         self.segments.insert(sequence, Arc::clone(&segment));
-        let (mut scanner, mut offset) = (Scanner::new(&segment), PAGE_BYTES as u64);
+        let mut scanner = Scanner::new(&segment);
+        let mut offset = PAGE_BYTES as u64;
         let witness = witness::read(&mut scanner)?.filter(|_| is_newest);
         loop {
             let found = scanner.at(offset)?;

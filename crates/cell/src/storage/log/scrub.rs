@@ -25,7 +25,8 @@ impl Log {
             let tail = self.shared.tail.lock();
             (Arc::clone(tail.segments.range(from.segment..).next()?.1), tail.durable)
         };
-        let (sequence, last_segment) = (segment.sequence, from.last_segment.or(Some(durable.0)));
+        let sequence = segment.sequence;
+        let last_segment = from.last_segment.or(Some(durable.0));
         if Some(sequence) > last_segment {
             return None;
         }

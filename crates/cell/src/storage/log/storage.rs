@@ -115,7 +115,8 @@ impl RaftLogReader<TypeConfig> for Log {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (shared, omits_batches) = (Arc::clone(&self.shared), self.omits_batches);
+        let shared = Arc::clone(&self.shared);
+        let omits_batches = self.omits_batches;
         let begin = (bounds(&range), VecDeque::<Entry>::new());
         futures_util::stream::try_unfold(begin, move |(range, mut piece)| {
             let shared = Arc::clone(&shared);
@@ -139,7 +140,8 @@ impl RaftLogReader<TypeConfig> for Log {
     }
 
     async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
-        let (first, last) = (range.start().index, range.end().index);
+        let first = range.start().index;
+        let last = range.end().index;
         let keys = self.shared.tail.lock().key_log_ids(first, last);
         keys.ok_or_else(|| {
             io::Error::other(format!("the log does not contain all entries from {first} to {last}"))

@@ -187,7 +187,8 @@ impl Tail {
     pub(super) fn append(&mut self, entries: &VecDeque<Entry>) -> Result<u64, String> {
         let serial = self.appended_bytes;
         for entry in entries {
-            let (log_id, bytes) = (entry.log_id, weight(entry));
+            let log_id = entry.log_id;
+            let bytes = weight(entry);
             self.push(log_id, bytes, Place::NOWHERE)?;
             self.recent.push_back(entry.clone());
             self.recent_bytes += bytes;

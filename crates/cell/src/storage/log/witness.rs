@@ -37,11 +37,13 @@ impl Witness {
         durable: u64,
         interval: Duration,
     ) -> io::Result<Witness> {
-        let (end, written) = (self.end.take(), self.written.take());
+        let end = self.end.take();
+        let written = self.written.take();
         if end.is_none() && written.is_some_and(|at| at.elapsed() < interval) {
             return Ok(Witness { written, end: None });
         }
-        let (log_id, mut bytes) = (end.unwrap_or(index_only(0)), Vec::new());
+        let log_id = end.unwrap_or(index_only(0));
+        let mut bytes = Vec::new();
         let header = Header { length: 0, kind: Kind::Mark, log_id, committed: 0, durable: durable as u32 };
         encode(&mut bytes, segment.seed, header, &[]);
         segment.file.write_all_at(&bytes, OFFSET)?;

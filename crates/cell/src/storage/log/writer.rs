@@ -309,7 +309,8 @@ impl Writer {
     }
 
     fn push(&mut self, kind: Kind, log_id: LogId, payload: &[u8]) {
-        let (length, durable) = (payload.len() as u32, self.durable as u32);
+        let length = payload.len() as u32;
+        let durable = self.durable as u32;
         let header = Header { length, kind, log_id, committed: self.committed, durable };
         encode(&mut self.group.bytes, self.segment.seed, header, payload);
         let is_renewal = || kind == Kind::Normal && payload.len() < PAGE_BYTES && only_renews(payload);
@@ -327,7 +328,8 @@ impl Writer {
             return Ok(());
         }
         let witness = self.witness.write(&self.segment, self.durable, self.shared.options.mark_delay);
-        let (witness, length) = (witness.map_err(|error| self.explain(error))?, self.group.bytes.len());
+        let witness = witness.map_err(|error| self.explain(error))?;
+        let length = self.group.bytes.len();
         // Writing whole pages saves the kernel from reading the old contents of a recycled file, and puts
         // zeros after the last record.
         let end = self.durable + length as u64;
@@ -471,7 +473,8 @@ impl Writer {
         }
         let (retired, was_damaged) = {
             let mut tail = self.shared.tail.lock();
-            let (kept, was_damaged) = (tail.segments.split_off(&first), tail.damage.is_some());
+            let kept = tail.segments.split_off(&first);
+            let was_damaged = tail.damage.is_some();
             tail.damage.take_if(|damage| damage.is_restored && damage.segment < first);
             (std::mem::replace(&mut tail.segments, kept), was_damaged)
         };

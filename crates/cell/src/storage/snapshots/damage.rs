@@ -28,7 +28,8 @@ impl SnapshotStore {
         let check = || {
             let mut reader = file.reader()?;
             reader.position = from.map_or(reader.position, |(_, position)| position);
-            let (begin, mut chunk) = (reader.position.offset, Vec::new());
+            let begin = reader.position.offset;
+            let mut chunk = Vec::new();
             // Otherwise this would check the page cache.
             reader.file.evict(begin, begin + bytes);
             while reader.position.offset < begin + bytes {
@@ -98,7 +99,8 @@ impl SnapshotStore {
 
     /// Removes all snapshots but the newest intact one.
     pub(crate) fn remove_others(&self) -> io::Result<()> {
-        let (inner, newest) = (&*self.inner, self.newest());
+        let inner = &*self.inner;
+        let newest = self.newest();
         for name in inner.disk.list(&inner.folder)?.iter().filter(|name| place_of(name).is_some()) {
             if newest.as_ref().is_none_or(|newest| !newest.path().ends_with(name)) {
                 remove(&*inner.disk, &inner.folder.join(name));

@@ -76,7 +76,8 @@ impl GrowingFile {
 
 impl DiskFile for GrowingFile {
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let (end, mut arrived) = (offset + buffer.len() as u64, self.arrived.lock());
+        let end = offset + buffer.len() as u64;
+        let mut arrived = self.arrived.lock();
         self.changed.wait_while(&mut arrived, |arrived| arrived.is_some_and(|arrived| arrived < end));
         arrived.ok_or_else(|| io::Error::other("the transfer was interrupted"))?;
         drop(arrived);

@@ -176,7 +176,8 @@ impl SnapshotReader {
             return Err(SnapshotError::Version { path: path.to_owned(), found: version, known: VERSION });
         }
         if u64_at(&head, 16) != cell_id {
-            let (path, found) = (path.to_owned(), u64_at(&head, 16));
+            let path = path.to_owned();
+            let found = u64_at(&head, 16);
             return Err(SnapshotError::Foreign { path, found, cell: cell_id });
         }
         let meta = postcard::from_bytes(&head[HEAD_BYTES..])

@@ -45,7 +45,9 @@ fn repaired(mut bytes: Vec<u8>) -> Vec<u8> {
     let Some(head) = bytes[..end].get_mut(..HEAD_BYTES.saturating_add(meta_bytes)) else { return bytes };
     let checksum = head::checksum(head);
     head[12..16].copy_from_slice(&checksum.to_le_bytes());
-    let (mut at, mut chunks, mut body_bytes) = (head.len(), 0, 0);
+    let mut at = head.len();
+    let mut chunks = 0;
+    let mut body_bytes = 0;
     while at + CHUNK_HEAD_BYTES < end {
         let data = at + CHUNK_HEAD_BYTES;
         let length = (u32_at(&bytes, at) as usize).min(end - data);

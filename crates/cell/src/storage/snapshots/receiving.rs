@@ -119,7 +119,8 @@ impl ReceivingSnapshot {
 
     /// Lets another thread read the file as it reaches the disk.
     pub(crate) fn follow(&mut self) -> Following {
-        let (cell_id, file) = (self.store.inner.cell_id, Arc::clone(&self.file));
+        let cell_id = self.store.inner.cell_id;
+        let file = Arc::clone(&self.file);
         let (following, progress) = Following::new(self.path.clone(), cell_id, file, self.length);
         self.progress = Some(progress);
         following
@@ -192,7 +193,8 @@ impl ReceivingSnapshot {
 
     /// How many bytes of an earlier attempt are certainly correct. After a crash, some may not be.
     fn whole_bytes(&self) -> Result<u64, SnapshotError> {
-        let (file, checked) = (Arc::clone(&self.file), self.store.inner.arriving.lock().checked.take());
+        let file = Arc::clone(&self.file);
+        let checked = self.store.inner.arriving.lock().checked.take();
         let begun = SnapshotReader::begin(&self.path, file, self.store.inner.cell_id);
         let (mut reader, meta) = match begun {
             Ok(begun) => begun,

@@ -47,7 +47,8 @@ impl<'a> Checker<'a> {
             Outcome::Answered(reply) => Some((call.returned, reply.revision)),
             _ => None,
         });
-        let (mut shown, mut newest) = (BTreeMap::new(), 1);
+        let mut shown = BTreeMap::new();
+        let mut newest = 1;
         for (returned, revision) in answers.collect::<BTreeSet<_>>() {
             newest = newest.max(revision);
             shown.insert(returned, newest);
@@ -79,7 +80,8 @@ impl<'a> Checker<'a> {
             Step::Put { .. } => true,
             Step::Delete(_) => !found.is_empty(),
         });
-        let (revision, floor) = (reply.revision, self.floor(call));
+        let revision = reply.revision;
+        let floor = self.floor(call);
         let before = revision - i64::from(wrote);
         if wrote && !self.acknowledged.insert(revision) {
             return Err(format!("was told that it made revision {revision}, and so was another call"));

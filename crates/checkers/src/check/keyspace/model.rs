@@ -65,7 +65,8 @@ impl Model {
         let mut keys = self.0.get(&revision)?.0.clone();
         let modified = |key| keys.0.get(key).map_or(0, |it| it.mod_revision);
         let succeeded = request.guard.as_ref().is_none_or(|(key, wanted)| modified(key) == *wanted);
-        let (mut found, mut changes) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut changes = Vec::new();
         for step in request.branch(succeeded) {
             let (kvs, made) = match step {
                 Step::Read(range, 0) => (keys.within(range), Vec::new()),

@@ -18,7 +18,8 @@ pub(super) fn check(records: &Records, model: &Model) -> Report {
         for (at, message) in &watch.messages {
             report.checked += 1;
             if let Err(finding) = checker.take(*at, message) {
-                let (replica, at) = (&watch.replica, Seconds(*at));
+                let replica = &watch.replica;
+                let at = Seconds(*at);
                 report.anomaly(|| {
                     format!("at {at} s, a watch of {range:?} from {start} at {replica} {finding}")
                 });

@@ -28,7 +28,8 @@ pub(super) fn violation<M: Model>(
     returns.sort_unstable();
     returns.dedup();
     let unexplained = first_unexplained(model, intervals, &returns, steps);
-    let (until, before) = (returns[unexplained], unexplained.checked_sub(1).map(|place| returns[place]));
+    let until = returns[unexplained];
+    let before = unexplained.checked_sub(1).map(|place| returns[place]);
     let culprits: Vec<usize> = intervals
         .iter()
         .filter(|interval| interval.returned == Some(until))
@@ -41,7 +42,8 @@ pub(super) fn violation<M: Model>(
 /// The index of the first return up to which there is no order. If the steps are not sufficient, a later one
 /// is found.
 fn first_unexplained<M: Model>(model: &M, intervals: &[Interval], returns: &[u64], steps: u64) -> usize {
-    let (mut explained, mut unexplained) = (0, returns.len() - 1);
+    let mut explained = 0;
+    let mut unexplained = returns.len() - 1;
     while explained < unexplained {
         let middle = usize::midpoint(explained, unexplained);
         match Search::new(model, &until_only(intervals, Some(returns[middle]))).run(steps) {

@@ -444,7 +444,8 @@ fn classes<'a, M: Model>(model: &M, intervals: &'a [Interval]) -> Vec<Class<'a>>
     let mut places: HashMap<(&Call, Option<&Answer>), usize> = HashMap::new();
     let mut classes: Vec<Class<'_>> = Vec::new();
     for interval in intervals.iter().filter(|interval| interval.returned.is_none()) {
-        let (call, answer) = (&interval.call, interval.answer.as_ref());
+        let call = &interval.call;
+        let answer = interval.answer.as_ref();
         let place = *places.entry((call, answer)).or_insert(classes.len());
         if place == classes.len() {
             classes.push(Class { call, answer, members: Vec::new(), covered_by: None });

@@ -188,7 +188,8 @@ impl Client {
         addresses: &[String],
         until: Instant,
     ) -> Result<(Arc<Shared>, CellMap), Error> {
-        let (mut settings, runtime) = (self.cells.local.further_settings(), self.runtime().clone());
+        let mut settings = self.cells.local.further_settings();
+        let runtime = self.runtime().clone();
         settings.addresses = addresses.iter().map(|address| split_scheme(address).0.to_owned()).collect();
         settings.addresses.iter().try_for_each(|address| check_address(address))?;
         (settings.cell, settings.leader_lookups, settings.distances) = Default::default();
@@ -216,8 +217,10 @@ impl Client {
 
     /// Reads the current map of a cell, and keeps it. Callers that wait together share one read.
     pub(crate) async fn refresh_map(&self, cell: &str, until: Instant) -> Result<Arc<CellMap>, Error> {
-        let (cells, session) = (&self.cells, self.session_in(cell, until).await?);
-        let (asked, slot) = (cells.reads.load(Ordering::SeqCst), cells.slot(cell));
+        let cells = &self.cells;
+        let session = self.session_in(cell, until).await?;
+        let asked = cells.reads.load(Ordering::SeqCst);
+        let slot = cells.slot(cell);
         let turn = self.runtime().run(async { timeout_at(until, slot.reading.lock()).await });
         let mut last = turn.await.map_err(|_| silent(cell))?;
         if let Some(map) = cells.maps().get(cell).filter(|_| *last > asked) {
@@ -233,7 +236,8 @@ impl Client {
 
     /// A cell that does not answer may have moved, or lost its mount. Only the maps that led there can tell.
     pub(crate) fn refresh_map_later(&self, cell: &str) {
-        let (client, cell) = (self.clone(), cell.to_owned());
+        let client = self.clone();
+        let cell = cell.to_owned();
         self.runtime().spawn(async move {
             if client.cells.slot(&cell).reading.try_lock().is_ok() {
                 // The next failed call tries again.
@@ -251,7 +255,8 @@ async fn follow_moves(cells: Weak<Cells>, session: Weak<Shared>, cell: KnownCell
             continue;
         }
         let cells = cells.upgrade().filter(|cells| !cells.known.lock().is_closed)?;
-        let (fresh, maps) = (cells.local.read_map(CHECK_EVERY).await.ok(), cells.maps());
+        let fresh = cells.local.read_map(CHECK_EVERY).await.ok();
+        let maps = cells.maps();
         let listed = fresh.as_ref().and_then(|map| map.cell(&cell.name)).or(look_up(&maps, &cell.name));
         if let Some(listed) = listed.filter(|listed| listed.history == cell.history) {
             let addresses = listed.addresses.iter().map(|address| split_scheme(address).0.to_owned());

@@ -43,7 +43,8 @@ impl Part {
         buffer: usize,
         allowed: Duration,
     ) -> Result<Self, Error> {
-        let (inbox, path) = (Arc::new(Inbox::new(buffer)), interest.path.clone());
+        let inbox = Arc::new(Inbox::new(buffer));
+        let path = interest.path.clone();
         let number = client.shared.queue.next_watch();
         client.shared.queue.request(TaskRequest::Watch { number, interest, inbox: inbox.clone() })?;
         let mut part = Self { client, number, inbox, begun_at: 0, interruptions: 0 };
@@ -107,7 +108,8 @@ impl super::WatchRequest {
     /// Starts a watch in each cell that stores some of the watched nodes.
     pub(super) async fn begin_parts(&self, until: Instant) -> Result<Vec<Part>, Error> {
         let begin = |attempt: Arc<Attempt>| async move {
-            let (attempt, places) = (&attempt, self.places(&attempt)?);
+            let attempt = &attempt;
+            let places = self.places(attempt)?;
             // A revision belongs to one cell.
             let after = self.interest.after.filter(|_| places.len() == 1);
             try_join_all(places.into_iter().map(|(cell, path)| async move {
@@ -194,7 +196,8 @@ async fn until_replaced(clients: Vec<Client>) -> usize {
             if client.session().is_some_and(|session| session.connected) {
                 continue;
             }
-            let (cell, until) = (client.shared.view.lock().cell.clone(), client.until());
+            let cell = client.shared.view.lock().cell.clone();
+            let until = client.until();
             if client.refresh_map(LOCAL, until).await.is_ok()
                 && client.session_in(&cell, until).await.is_ok_and(|now| !Arc::ptr_eq(&now, &client.shared))
             {

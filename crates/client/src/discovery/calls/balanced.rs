@@ -115,7 +115,9 @@ struct Inner<C: Connector<R>, R> {
 impl<C: Connector<R>, R: Send + 'static> Clone for Balanced<C, R> {
     fn clone(&self) -> Self {
         let Self { inner, follow, runtime, if_no_instance } = self;
-        let (inner, follow, runtime) = (inner.clone(), follow.clone(), runtime.clone());
+        let inner = inner.clone();
+        let follow = follow.clone();
+        let runtime = runtime.clone();
         Self { inner, follow, runtime, if_no_instance: *if_no_instance }
     }
 }
@@ -169,8 +171,9 @@ impl<C: Connector<R>, R: Send + 'static> Service<R> for Balanced<C, R> {
     }
 
     fn call(&mut self, request: R) -> Self::Future {
-        let (inner, runtime, if_no_instance) =
-            (self.inner.clone(), self.runtime.clone(), self.if_no_instance);
+        let inner = self.inner.clone();
+        let runtime = self.runtime.clone();
+        let if_no_instance = self.if_no_instance;
         Box::pin(async move { runtime.run(inner.call(request, if_no_instance)).await })
     }
 }
@@ -227,9 +230,11 @@ impl<C: Connector<R>, R: Send + 'static> Inner<C, R> {
 
     async fn call(&self, mut request: R, if_no_instance: IfNoInstance) -> Result<C::Response, CallError> {
         let begun = self.clock.now();
-        let (connector, allowed) = (&self.connector, self.connector.allowed(&request));
+        let connector = &self.connector;
+        let allowed = self.connector.allowed(&request);
         let last = begun + allowed.map_or(self.deadline, |allowed| allowed.min(self.deadline));
-        let (may_repeat, key) = (connector.may_repeat(&request), connector.key(&request));
+        let may_repeat = connector.may_repeat(&request);
+        let key = connector.key(&request);
         let mut retry_state = RetryState::of_call(self.tries, last);
         self.budget.earn(begun);
         let mut deadline = if may_repeat { retry_state.deadline(begun) } else { last };
@@ -408,7 +413,8 @@ impl<C: Connector<R>, R: Send + 'static> Inner<C, R> {
         key: Option<u64>,
         picked: &PickedInstances,
     ) -> Option<(InFlight, Arc<str>)> {
-        let (mut before, now) = (picked.0.lock(), self.clock.now());
+        let mut before = picked.0.lock();
+        let now = self.clock.now();
         let (call, id) = self.pick(now, key, &before).ok()?;
         if before.contains(&id) || !hedging.may_send(now) {
             call.forget();
@@ -494,7 +500,9 @@ impl<C: Connector<R>, R: Send + 'static> Inner<C, R> {
         match self.connector.unsent(error) {
             Ok(request) => self.not_sent(id, "the connection is being closed".into(), request),
             Err(error) => {
-                let (service, instance, source) = (self.service.clone(), id.clone(), error.into());
+                let service = self.service.clone();
+                let instance = id.clone();
+                let source = error.into();
                 let error = match not_done {
                     true => CallError::NotSent { service, instance, source, give_up: None },
                     false => CallError::Failed { service, instance, source, give_up: None },
@@ -505,7 +513,8 @@ impl<C: Connector<R>, R: Send + 'static> Inner<C, R> {
     }
 
     fn not_sent(&self, id: &Arc<str>, source: BoxError, request: R) -> Box<FailedTry<R, C::Response>> {
-        let (service, instance) = (self.service.clone(), id.clone());
+        let service = self.service.clone();
+        let instance = id.clone();
         Box::new(FailedTry::unsent(CallError::NotSent { service, instance, source, give_up: None }, request))
     }
 }

@@ -153,7 +153,8 @@ impl Connector<GrpcRequest> for GrpcConnector {
         &self,
         instance: &Registered,
     ) -> impl Future<Output = Result<GrpcConnection, BoxError>> + Send + 'static {
-        let (authority, timeout) = (instance.instance.authority(), self.timeout);
+        let authority = instance.instance.authority();
+        let timeout = self.timeout;
         async move { connect(authority, timeout).await }
     }
 

@@ -150,7 +150,8 @@ impl Connector<HttpRequest> for HttpConnector {
         &self,
         instance: &Registered,
     ) -> impl Future<Output = Result<HttpConnection, BoxError>> + Send + 'static {
-        let (authority, timeout) = (instance.instance.authority(), self.timeout);
+        let authority = instance.instance.authority();
+        let timeout = self.timeout;
         async move { Ok(HttpConnection(Pool::begin(authority, timeout).await?)) }
     }
 

@@ -254,7 +254,8 @@ impl TreeCache {
 
 impl std::fmt::Debug for TreeCache {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (nodes, state) = (self.tree().len(), self.state());
+        let nodes = self.tree().len();
+        let state = self.state();
         formatter.debug_struct("TreeCache").field("nodes", &nodes).field("state", &state).finish()
     }
 }

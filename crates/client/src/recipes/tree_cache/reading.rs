@@ -31,7 +31,8 @@ pub(super) struct Limits {
 
 impl Limits {
     pub(super) fn check(self, root: &str, nodes: u64, bytes: u64) -> Result<(), Error> {
-        let (most_nodes, most_bytes) = (self.nodes as u64, self.bytes);
+        let most_nodes = self.nodes as u64;
+        let most_bytes = self.bytes;
         if nodes <= most_nodes && bytes <= most_bytes {
             return Ok(());
         }
@@ -161,8 +162,10 @@ async fn gather<S>(reads: S, root: &str, limits: Limits) -> Result<Vec<Read>, Er
 where
     S: Stream<Item = Result<Read, Error>>,
 {
-    let (mut reads, mut all) = (pin!(reads), Vec::new());
-    let (mut nodes, mut bytes) = (0, 0);
+    let mut reads = pin!(reads);
+    let mut all = Vec::new();
+    let mut nodes = 0;
+    let mut bytes = 0;
     while let Some(read) = reads.try_next().await? {
         if let (_, Some(node)) = &read {
             (nodes, bytes) = (nodes + 1, bytes + node.bytes());

@@ -70,7 +70,8 @@ impl Shared {
 
     /// Takes over nodes that were read; `None` if the node is gone.
     pub(super) fn apply(&self, nodes: BTreeMap<Arc<str>, Option<CachedNode>>) {
-        let (mut known, mut changes) = (self.known.write(), Vec::new());
+        let mut known = self.known.write();
+        let mut changes = Vec::new();
         let tree = Arc::make_mut(&mut known.tree);
         for (path, node) in nodes {
             match node {

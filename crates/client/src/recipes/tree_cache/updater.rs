@@ -61,7 +61,8 @@ impl Updater {
         list_every: Duration,
         shared: Arc<Shared>,
     ) -> Result<Self, Error> {
-        let (requested, listed) = (shared.requested.subscribe(), Instant::now());
+        let requested = shared.requested.subscribe();
+        let listed = Instant::now();
         let mut updater = Self {
             client,
             root,
@@ -193,7 +194,8 @@ impl Updater {
     /// Reads the nodes that events were about, unless they were read since.
     async fn read_changed(&mut self) -> Result<(), Error> {
         let tree = self.shared.tree();
-        let (mut gone, mut unread) = (Vec::new(), Vec::new());
+        let mut gone = Vec::new();
+        let mut unread = Vec::new();
         for (path, last) in &self.changed {
             match tree.get(path).map(|known| known.seen) {
                 // The children of a mount have the revisions of other cells.
@@ -228,7 +230,8 @@ impl Updater {
         tree: &Tree,
         read_nodes: &BTreeMap<Arc<str>, Option<CachedNode>>,
     ) -> Result<(), Error> {
-        let (mut nodes, mut bytes) = (tree.len() as u64, tree.bytes());
+        let mut nodes = tree.len() as u64;
+        let mut bytes = tree.bytes();
         for (path, node) in read_nodes {
             // Added first, so that no difference is less than 0.
             if let Some(node) = node {

@@ -177,15 +177,16 @@ impl CacheProtocol {
     pub(crate) fn next_request(&mut self, now: Instant) -> Option<CacheRequest> {
         let renew = self.next_renewal().is_some_and(|at| now >= at);
         let epoch = self.epoch.as_mut()?;
-        let (mut paths, mut bytes) = (0, 0);
+        let mut paths = 0;
+        let mut bytes = 0;
         let mut fits = |path: &str| {
             (paths, bytes) = (paths + 1, bytes + path.len());
             paths <= MAX_PATHS_PER_CACHE_REQUEST && bytes <= PATH_BYTES
         };
         let asked: Vec<_> =
             std::iter::from_fn(|| epoch.to_register.pop_front_if(|path| fits(path))).collect();
-        let (evicted, register) =
-            (self.store.take_evicted(&asked, fits), asked.iter().map(Arc::to_string).collect());
+        let evicted = self.store.take_evicted(&asked, fits);
+        let register = asked.iter().map(Arc::to_string).collect();
         epoch.registering.extend((!asked.is_empty()).then_some((now, asked)));
         if renew {
             epoch.renewing = Some((now, self.store.now()));

@@ -77,7 +77,8 @@ impl Store {
     pub(crate) fn get<T: Any + Send + Sync, E: Any + Send + Sync>(&self, path: &str) -> Option<Answer<T, E>> {
         let slots = self.slots.read();
         let slot = slots.by_path.get(path.as_bytes())?;
-        let (answer, usable_until) = (Arc::clone(slot.answer::<T, E>()?), slots.usable_until);
+        let answer = Arc::clone(slot.answer::<T, E>()?);
+        let usable_until = slots.usable_until;
         // Readers on several cores would otherwise all write the same memory.
         if !slot.was_used.load(Ordering::Relaxed) {
             slot.was_used.store(true, Ordering::Relaxed);
@@ -142,7 +143,8 @@ impl Store {
     pub(super) fn register(&self, path: Arc<str>) -> Registration {
         let slots = &mut *self.slots.write();
         slots.remove(&path);
-        let (place, bytes) = (slots.enqueue(Arc::clone(&path)), PATH_OVERHEAD + 2 * path.len());
+        let place = slots.enqueue(Arc::clone(&path));
+        let bytes = PATH_OVERHEAD + 2 * path.len();
         let was_used = AtomicBool::new(false);
         slots.by_path.insert(
             SmallVec::from_slice(path.as_bytes()),

@@ -224,7 +224,8 @@ impl Session {
 
     fn start_attempt(&mut self, address: String, purpose: Purpose) {
         let request = v1::OpenSession { first_try: self.identity.begin_try(), ..self.open_request() };
-        let (pool, token) = (self.settings.pool.clone(), self.settings.token.clone());
+        let pool = self.settings.pool.clone();
+        let token = self.settings.token.clone();
         let revision = request.seen_revision;
         let link = Box::pin(link::open(pool, token, address.clone(), request));
         self.attempt = Some(Attempt { link, address, purpose, revision, began: Instant::now() });

@@ -38,7 +38,8 @@ impl Session {
     /// Begins and ends jeopardy. When the grace period ends, so does the session (guarantee S-4; Chubby §2.8).
     pub(super) fn check_lease(&mut self, now: Instant) {
         let Some(until) = self.lease.until().filter(|_| !self.end.is_ending()) else { return };
-        let (session, grace) = (self.identity.id(), self.settings.grace);
+        let session = self.identity.id();
+        let grace = self.settings.grace;
         if now < until {
             if self.lease.leave_jeopardy() {
                 self.report(SessionEvent::Safe { session });
@@ -117,7 +118,8 @@ impl Session {
         let request = v1::OpenSession { give_up: true, ..self.open_request() };
         // The confirmation passes the locks on, so the client must have stopped trusting them.
         self.session_over("an operator ended the session", now);
-        let (pool, token) = (self.settings.pool.clone(), self.settings.token.clone());
+        let pool = self.settings.pool.clone();
+        let token = self.settings.token.clone();
         // If it fails, the cell waits until the lease has run out.
         self.confirmation = Some(Box::pin(async { drop(link::open(pool, token, address, request).await) }));
     }

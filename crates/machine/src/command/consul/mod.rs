@@ -47,7 +47,8 @@ impl Rights<'_> {
         if !self.state.uses_acls() || self.principal.is_superuser() {
             return true;
         }
-        let (mut path, mut nearest) = (String::new(), None::<&Node>);
+        let mut path = String::new();
+        let mut nearest = None::<&Node>;
         for name in std::iter::once(&ROOT[1..]).chain(key.split('/')) {
             path.extend(["/", name]);
             match Path::parse(&path).ok().and_then(|path| self.state.node(&path)) {
@@ -85,7 +86,8 @@ impl Limits for Rights<'_> {
     }
 
     fn check_room(&self, bytes: u64, claim: Claim) -> Result<(), Refusal> {
-        let (quotas, usage) = (&self.state.tree.quotas, |bytes| Usage { nodes: 0, bytes });
+        let quotas = &self.state.tree.quotas;
+        let usage = |bytes| Usage { nodes: 0, bytes };
         let claim = if self.state.rules.has_vital_writes() { claim } else { claim.min(Claim::Coordination) };
         quotas.check(&Path::internal(ROOT), Some(claim), usage(quotas.consul_bytes), usage(bytes))
     }
@@ -113,7 +115,8 @@ impl State {
     /// The table, which is created if it does not exist.
     pub(crate) fn open_consul(&mut self) -> &mut Table {
         // A restored cell begins beyond all counts of the history that it has lost.
-        let (first, tree_revision) = (self.tree.first_generation, self.revision());
+        let first = self.tree.first_generation;
+        let tree_revision = self.revision();
         Arc::make_mut(self.consul.get_or_insert_with(|| Arc::new(Table::at(first, tree_revision))))
     }
 

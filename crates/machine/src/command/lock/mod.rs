@@ -216,7 +216,8 @@ impl State {
     }
 
     fn lock_held(&self, handle: &Handle) -> Rejection {
-        let (path, (holders, waiters)) = (handle.path.clone(), self.holders_and_waiters(handle.instance));
+        let path = handle.path.clone();
+        let (holders, waiters) = self.holders_and_waiters(handle.instance);
         match self.notice_for(handle).filter(|it| holders == 0 && !it.embargo.refuses()) {
             Some(notice) => Rejection::Withheld { path, waiters, notice },
             None => Refusal::LockHeld { path, holders, waiters }.into(),

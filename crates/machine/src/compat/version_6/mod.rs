@@ -23,7 +23,8 @@ impl State {
         if self.rules.stores_embargoes() {
             return;
         }
-        let (holders, recent) = (Vec::from_iter(self.holders()), self.recent_restart());
+        let holders = Vec::from_iter(self.holders());
+        let recent = self.recent_restart();
         // One partner is enough, so that a mount does not depend on all its cells.
         let is_witnessed =
             |mount: &Scope| holders.iter().any(|(_, it)| !it.is_awaited && it.mounted.contains(mount));

@@ -25,9 +25,10 @@ impl State {
     /// How far the cell has come.
     #[doc(hidden)]
     pub fn progress(&self) -> Progress {
-        let (timeline, key_revision) =
-            (self.timelines.current(), self.keyspace.store().revision().unsigned_abs());
-        let (history, lock_ttl) = (self.history.id, self.longest_lock_ttl());
+        let timeline = self.timelines.current();
+        let key_revision = self.keyspace.store().revision().unsigned_abs();
+        let history = self.history.id;
+        let lock_ttl = self.longest_lock_ttl();
         Progress { history, timeline, revision: self.revision(), key_revision, lock_ttl }
     }
 

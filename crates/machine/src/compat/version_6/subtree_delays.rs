@@ -24,7 +24,8 @@ fn name_of_subtree(top: &Path) -> Path {
 impl State {
     pub(crate) fn delay_locks_within(&mut self, top: &Path, delay_ms: Option<u64>) {
         let delay_ms = delay_ms.unwrap_or(HISTORY_DELAY_MS).min(MAX_TREE_DELAY_MS);
-        let (delays, name) = (&mut self.locks.orphaned_delays, name_of_subtree(top));
+        let delays = &mut self.locks.orphaned_delays;
+        let name = name_of_subtree(top);
         delays.take(&name);
         if delay_ms > 0 {
             delays.insert(name, self.time_ms.saturating_add(delay_ms));

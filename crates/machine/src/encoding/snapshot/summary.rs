@@ -18,7 +18,9 @@ impl State {
     }
 
     fn summarise(&self) -> io::Result<u64> {
-        let (keyspace, mut sink, mut bytes) = (&self.keyspace, io::sink(), 0);
+        let keyspace = &self.keyspace;
+        let mut sink = io::sink();
+        let mut bytes = 0;
         let mut records = RecordWriter::to(&mut sink, usize::MAX);
         records.record(&(self.rules_record(), self.counts(), self.history, self.tree.quotas.cell))?;
         records.record(&(

@@ -119,8 +119,8 @@ fn count<V: Counted>(
         Items::Leaf(values) => values[within].iter().map(|value| was_live(value).map(u64::from)).sum(),
         Items::Branch(children) => {
             let counts = within.clone().map(|at| {
-                let (start, end) =
-                    (start.filter(|_| at == within.start), end.filter(|_| at + 1 == within.end));
+                let start = start.filter(|_| at == within.start);
+                let end = end.filter(|_| at + 1 == within.end);
                 count(&children[at], start, end, revision, was_live)
             });
             counts.sum()

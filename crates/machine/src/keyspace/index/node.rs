@@ -64,7 +64,8 @@ impl<V: Counted> Node<V> {
         let (result, transition) = match &mut self.items {
             Items::Leaf(values) => {
                 let value = &mut values[self.keys.search(key).ok()?];
-                let (was_live, result) = (value.is_live(), change(value));
+                let was_live = value.is_live();
+                let result = change(value);
                 let difference = i64::from(value.is_live()) - i64::from(was_live);
                 (result, (difference != 0).then(|| (difference, value.revision())))
             }

@@ -13,7 +13,8 @@ use crate::reports::process;
 
 pub(super) fn write(sources: &Sources<'_>, status: &Status, counts: &Counts) -> String {
     let mut text = MetricsText::new("");
-    let (leadership, keyspace) = (&status.leadership, keyspace_status(&sources.cell.view()));
+    let leadership = &status.leadership;
+    let keyspace = keyspace_status(&sources.cell.view());
     let is_learner = status.members.iter().any(|(id, _, votes)| *id == status.replica && !votes);
     let [received, sent] =
         [&sources.traffic.received_bytes, &sources.traffic.sent_bytes].map(|it| it.load(Relaxed));

@@ -6,7 +6,8 @@ use bramah_wire::v1;
 /// This counts users and roles: give it a view, and not the state that is locked.
 pub fn keyspace_status(state: &State) -> v1::KeyspaceStatus {
     let keyspace = state.keyspace();
-    let (store, auth) = (keyspace.store(), keyspace.auth());
+    let store = keyspace.store();
+    let auth = keyspace.auth();
     v1::KeyspaceStatus {
         revision: store.revision().unsigned_abs(),
         compacted: store.compacted().try_into().unwrap_or(0),

@@ -11,8 +11,8 @@ use super::text::Metrics;
 use crate::reports::warnings::mirror_status::{Now, age_ms, state_of};
 
 pub(super) fn write(text: &mut MetricsText, state: &State, now: Now) {
-    let (notices, mut embargoes) =
-        (notices(state), text.gauge("lock_embargoes", "Number of scopes whose locks are withheld, by cause"));
+    let notices = notices(state);
+    let mut embargoes = text.gauge("lock_embargoes", "Number of scopes whose locks are withheld, by cause");
     for cause in Cause::NAMES {
         embargoes.sample(
             &[("cause", cause)],

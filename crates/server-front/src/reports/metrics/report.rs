@@ -16,7 +16,8 @@ use crate::reports::warnings::mirror_status::Now;
 
 /// The text format of Prometheus.
 pub fn write(sources: &Sources<'_>) -> String {
-    let (status, counts) = (sources.cell.status(), sources.cell.counts());
+    let status = sources.cell.status();
+    let counts = sources.cell.counts();
     let mut text = MetricsText::new("bramah_");
     write_replica(&mut text, &status);
     write_warnings(&mut text, sources.warnings);
@@ -256,7 +257,8 @@ fn write_caches(text: &mut MetricsText, counts: &Counts) {
 
 fn write_clients(text: &mut MetricsText, sources: &Sources<'_>, counts: &Counts) {
     let load = |count: &AtomicU64| count.load(Relaxed);
-    let (traffic, watches) = (sources.traffic, &counts.watches);
+    let traffic = sources.traffic;
+    let watches = &counts.watches;
     text.counter(
         "lease_renewals_total",
         "Number of lease renewal batches on the leader, each for any number of sessions",

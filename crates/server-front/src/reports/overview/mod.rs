@@ -101,7 +101,8 @@ impl Overview {
     /// How long the time of the cell has stood still, to within [`INTERVAL`]. Only log entries advance it, so durations
     /// that are shown to people need this in addition.
     pub fn idle_ms(&self) -> u64 {
-        let (time_ms, mut known) = (self.front.cell().read(State::time_ms), self.cell_time.lock());
+        let time_ms = self.front.cell().read(State::time_ms);
+        let mut known = self.cell_time.lock();
         if known.0 != time_ms {
             *known = (time_ms, Instant::now());
         }

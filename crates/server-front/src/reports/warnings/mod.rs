@@ -135,7 +135,8 @@ impl Warnings {
         all.extend(about(MEMBERS, bramah_cell::internal::clone_warning(cell)));
         let repairs = cell.repairs();
         if repairs.count > 0 && WallClock::system().now_ms().abs_diff(repairs.last_ms) < EVENT_SHOWN_MS {
-            let (count, time) = (repairs.count, utc_text(repairs.last_ms));
+            let count = repairs.count;
+            let time = utc_text(repairs.last_ms);
             let text =
                 format!("repair {count} of its data folder, at {time}: {}. Check the disk", repairs.last);
             all.extend(about(REPAIR, [text]));

@@ -133,7 +133,8 @@ fn about_capacity(state: &State) -> Option<String> {
 }
 
 fn about_quota(state: &State) -> Option<String> {
-    let (root, keyspace) = (Path::root(), state.keyspace());
+    let root = Path::root();
+    let keyspace = state.keyspace();
     let (used, quota) = match state.quota(&root).ok()?.bytes {
         Some(quota) => (state.usage(&root).ok()?.bytes, quota),
         None if state.capacity().is_none() => (keyspace.bytes(), state.keyspace_quota()),

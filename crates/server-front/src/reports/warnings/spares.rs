@@ -12,7 +12,9 @@ use bramah_wire::v1::Warning;
 use super::{EVENT_SHOWN_MS, MEMBERS, about};
 
 pub(super) fn warnings(cell: &Cell) -> Vec<Warning> {
-    let (outlook, mut urgent, mut notices) = (outlook(cell), Vec::new(), Vec::new());
+    let outlook = outlook(cell);
+    let mut urgent = Vec::new();
+    let mut notices = Vec::new();
     for id in outlook.missing_votes {
         urgent.push(format!("the cell lacks the vote of replica {id}, which gave it up for a repair: if that does not end, promote or replace it"));
     }

@@ -326,7 +326,8 @@ impl State {
     fn send(&mut self, number: ConnectionId, to: Side, packet: Packet) {
         let now_ms = super::now_ms().max(self.now_ms);
         let Some(connection) = self.connections.get_mut(&number) else { return };
-        let (from, host) = (connection.host(to.other()), connection.host(to));
+        let from = connection.host(to.other());
+        let host = connection.host(to);
         let link = self.links.get(&(from, host)).copied().unwrap_or(self.usual);
         let delay = link.delay_ms(&mut self.random);
         self.counts.delayed += u64::from(delay > self.usual.delay_ms.1);
@@ -421,7 +422,8 @@ impl State {
 
     fn knock(&mut self, number: ConnectionId) {
         let connection = &self.connections[&number];
-        let (host, port) = (connection.host(Side::Server), connection.port());
+        let host = connection.host(Side::Server);
+        let port = connection.port();
         let ghost = connection.is_ghost();
         if self.link(connection.host(Side::Client), host).refuses {
             self.counts.refused += 1;

@@ -125,7 +125,8 @@ pub(super) struct Connection {
 impl Connection {
     /// For `window`, see [`window_bytes`].
     pub(super) fn new(client: (HostId, u64), server: HostId, port: u16, window: usize) -> Self {
-        let (client, server) = (Half::new(client.0, client.1, window), Half::new(server, 0, window));
+        let client = Half::new(client.0, client.1, window);
+        let server = Half::new(server, 0, window);
         Self { port, client, server, ghost: false }
     }
 

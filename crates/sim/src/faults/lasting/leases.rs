@@ -66,7 +66,8 @@ impl Fault for ShortOutages {
         let mut majority = storm.leader_first();
         let minority = majority.split_off(majority.len() / 2 + 1);
         storm.change_both_ways(&majority, &minority, |link| link.block(true));
-        let (leader, follower) = (majority[0], majority[1]);
+        let leader = majority[0];
+        let follower = majority[1];
         for round in 1..storm.time_left_ms() / PERIOD_MS {
             storm.later(round * PERIOD_MS - PERIOD_MS / 2, move |storm| {
                 storm.expect_dead_session_to_end(leader, what)

@@ -23,7 +23,8 @@ pub(super) async fn write_tree(application: Application) {
             Err(Error::NotFound { .. }) => (0, Guard::absent(&*path)),
             Err(_) => continue,
         };
-        let (old, mut operations) = (contents(step, false), Vec::new());
+        let old = contents(step, false);
+        let mut operations = Vec::new();
         for (path, value) in changes_after(step, false) {
             let was_directory = old.get(&path[SOURCE.len()..]).map(Bytes::is_empty);
             if was_directory.is_some() && was_directory != value.as_ref().map(Bytes::is_empty) {
@@ -87,7 +88,8 @@ pub(super) async fn add_and_read(application: Application, mirror: MirrorRecords
     for _ in 0..random.random_range(0..20) {
         pause(&application, &mut random).await;
     }
-    let (source, copy) = (mirror.scope(SOURCE), mirror.scope(COPY));
+    let source = mirror.scope(SOURCE);
+    let copy = mirror.scope(COPY);
     if let Err(error) = persist(|| waiter.add_mirror(mirror.source, &source, &copy)).await {
         return application.watch.report(format!("{copy} cannot be added as a mirror: {error}"));
     }
@@ -111,7 +113,8 @@ pub(super) async fn add_and_read(application: Application, mirror: MirrorRecords
 /// Promotes the mirror while its source changes. From then on, the copy must stay at the revision that was reported.
 pub(super) async fn promote(application: Application, mirror: MirrorRecords) {
     let mut random = StdRng::seed_from_u64(application.seed);
-    let (client, copy) = (application.connect(Route::Any, &mut random).await, mirror.scope(COPY));
+    let client = application.connect(Route::Any, &mut random).await;
+    let copy = mirror.scope(COPY);
     let first = mirror.sample_count();
     match persist(|| client.promote_mirror(&copy)).await {
         Ok(promotion) => mirror.note_promotion(first, promotion.mirror.revision),

@@ -31,7 +31,8 @@ pub(super) fn contents(step: u64, of_keys: bool) -> Contents {
     contents.insert(STEP.to_owned(), step.to_string().into());
     // Items change at different rates, vanish, and switch between file and directory.
     for period in [1, 2, 3, 5, 11, 40] {
-        let (name, version) = (format!("/item-{period}"), step / period);
+        let name = format!("/item-{period}");
+        let version = step / period;
         let value = Bytes::from(version.to_string());
         match version % 5 {
             2 => {}
@@ -50,7 +51,8 @@ pub(super) fn contents(step: u64, of_keys: bool) -> Contents {
 
 /// The deletions (`None`) and writes that follow this step, in an order that a tree accepts.
 pub(super) fn changes_after(step: u64, of_keys: bool) -> Vec<(String, Option<Bytes>)> {
-    let (old, new) = (contents(step, of_keys), contents(step + 1, of_keys));
+    let old = contents(step, of_keys);
+    let new = contents(step + 1, of_keys);
     let deleted = old.keys().rev().filter(|name| !new.contains_key(*name)).map(|name| (name, None));
     let written = new.iter().filter(|(name, value)| old.get(*name) != Some(value));
     let all = deleted.chain(written.map(|(name, value)| (name, Some(value.clone()))));
@@ -130,7 +132,8 @@ impl MirrorRecords {
 
     fn copy_in(&self, state: &State) -> Contents {
         if self.of_keys {
-            let (store, range) = (state.keyspace().store(), KeyRange::prefix(COPY.into()));
+            let store = state.keyspace().store();
+            let range = KeyRange::prefix(COPY.into());
             let versions = store.scan(&range, store.revision()).flatten();
             return versions
                 .map(|it| (String::from_utf8_lossy(&it.key[COPY.len()..]).into(), it.value.clone()))

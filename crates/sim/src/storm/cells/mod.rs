@@ -60,7 +60,8 @@ impl Storm {
         storm.wait_for_clients(&[is_set_up], "the cells were not set up");
         let (_, is_set_up) = storm.start_in(NORTH, switches::set_up);
         storm.wait_for_clients(&[is_set_up], "the switched counter was not set up");
-        let (rounds, switches) = (Arc::default(), Arc::<Switches>::default());
+        let rounds = Arc::default();
+        let switches = Arc::<Switches>::default();
         let mut clients = storm.start_cell_clients(&rounds);
         let east = storm.addresses_of(EAST);
         clients.push(
@@ -231,7 +232,8 @@ impl Storm {
     }
 
     fn check_cells(mut self, mount_changes: u64) -> Report {
-        let (history, owners) = (self.recorder.history(), self.owners());
+        let history = self.recorder.history();
+        let owners = self.owners();
         for (path, (cells, _)) in owners.iter().filter(|(_, (cells, _))| cells.len() > 1) {
             self.watch.report(format!("{path} exists in several cells: {cells:?}"));
         }

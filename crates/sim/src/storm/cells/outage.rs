@@ -66,7 +66,8 @@ impl Storm {
             return self.watch.report(format!("not all of {cells:?} have a counter: {paths:?}"));
         };
         let paths = [first, second, third];
-        let (own, from_ms) = (self.any_cell(), self.now_ms() + CALL_LIMIT_MS);
+        let own = self.any_cell();
+        let from_ms = self.now_ms() + CALL_LIMIT_MS;
         let hosts = [(own, 0), (cells[1], CALL_LIMIT_MS + 100)].map(|(cell, delay_ms)| {
             self.start_in(cell, |application| call_all(application, paths.clone(), delay_ms, from_ms)).0
         });
@@ -84,7 +85,8 @@ impl Storm {
 /// Increments each counter for ever. The first is in the dead cell, and the others must answer from `from_ms` on.
 async fn call_all(application: Application, paths: [String; 3], delay_ms: u64, from_ms: u64) {
     sleep(Duration::from_millis(delay_ms)).await;
-    let (application, limit) = (&application, Duration::from_millis(CALL_LIMIT_MS));
+    let application = &application;
+    let limit = Duration::from_millis(CALL_LIMIT_MS);
     let mut random = StdRng::seed_from_u64(application.seed);
     let Ok(client) = &tokio::time::timeout(limit, application.connect(Route::Any, &mut random)).await else {
         return application.watch.report("a dead cell keeps a client from connecting to another".to_owned());

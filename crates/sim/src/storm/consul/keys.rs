@@ -54,7 +54,8 @@ impl Client {
         let written = self.call("PUT /v1/txn", &json!(verbs).to_string()).await?.body;
         self.goes_on().await;
         let read = self.call(&format!("GET /v1/kv/{key}"), "").await?.body;
-        let (written, read) = (&written["Results"][0]["KV"], &read[0]);
+        let written = &written["Results"][0]["KV"];
+        let read = &read[0];
         // An earlier one, whose outcome was unknown, may have come late.
         (read["Flags"] == flags).then(|| {
             self.demand("Consul transactions", read["CreateIndex"] == written["CreateIndex"], || {
@@ -104,7 +105,8 @@ impl Client {
     /// Pauses, and sometimes renews the session. Returns `None` if the session or the storm is over.
     async fn linger(&mut self, session: &mut Session) -> Option<()> {
         self.goes_on().await.then_some(())?;
-        let (asked, Session { id, ends }) = (now_ns(), session);
+        let asked = now_ns();
+        let Session { id, ends } = session;
         if self.random.random_ratio(1, 5)
             && let Some(answer) = self.call(&format!("PUT /v1/session/renew/{id}"), "").await
         {

@@ -69,7 +69,8 @@ impl Storm {
         let (shortest, longest) = self.network().usual().delay_ms;
         let after_ms = self.random.random_range(4..=7) * (shortest + longest) / 2;
         self.run_for(after_ms);
-        let (leader, away_ms) = (self.leader()?, self.time_away());
+        let leader = self.leader()?;
+        let away_ms = self.time_away();
         self.kill(leader);
         self.restart_later(leader, away_ms);
         Some(leader)
@@ -112,7 +113,8 @@ impl Storm {
     where
         W: Future<Output = ()> + Send + 'static,
     {
-        let (ledger, (done, is_done)) = (Arc::clone(&self.consul), oneshot::channel());
+        let ledger = Arc::clone(&self.consul);
+        let (done, is_done) = oneshot::channel();
         let addresses = self.members().map(|replica| replica.member().1.client_address).collect();
         let host = self.start_client(None, |application| {
             let work = work(Client::new(Application { addresses, ..application }, ledger));

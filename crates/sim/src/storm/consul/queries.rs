@@ -54,7 +54,8 @@ impl Client {
     }
 
     pub(super) fn new_item(&mut self, subject: Subject) -> Calls {
-        let (owner, id) = (self.application.number, self.random.random::<u32>());
+        let owner = self.application.number;
+        let id = self.random.random::<u32>();
         let (name, query) = match subject {
             Subject::Key => (format!("key/{id}"), format!("kv/key/{id}?dc=dc1")),
             Subject::Prefix => (format!("list/{owner}/{id}"), format!("kv/list/{owner}/?recurse")),

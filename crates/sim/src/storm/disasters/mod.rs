@@ -89,7 +89,8 @@ impl Storm {
             self.raise_consul_indexes();
         }
         self.move_on();
-        let (subscribers, old_revision) = (self.subscribers.clone(), self.revision());
+        let subscribers = self.subscribers.clone();
+        let old_revision = self.revision();
         subscribers.iter().for_each(Subscriber::forget_gaps);
         let down_ms = self.stop_cell();
         match loss {
@@ -120,7 +121,8 @@ impl Storm {
         // A reader may still be busy with earlier events.
         self.wait_until(CATCH_UP_MS, |_| subscribers.iter().all(|it| it.gaps().contains(&reason)));
         for subscriber in &subscribers {
-            let (way, gaps) = (subscriber.way, subscriber.gaps());
+            let way = subscriber.way;
+            let gaps = subscriber.gaps();
             if !gaps.contains(&reason) {
                 self.watch.report(format!(
                     "a watch ({way:?}) reported no gap with {reason:?} {when}, but {gaps:?}"
@@ -163,7 +165,8 @@ impl Storm {
         let successor = self.start_holder(lock, Way::ANY, 0);
         self.wait_until(3 * LONGEST_LEASE_MS, |_| successor.has_acquired());
         self.run_for(self.prompt_ms());
-        let (old, new) = (holder.tenure(), successor.tenure());
+        let old = holder.tenure();
+        let new = successor.tenure();
         if new.acquired_ms.is_none_or(|acquired_ms| acquired_ms < old.trusted_ms) {
             self.watch
                 .report(format!("a restored cell granted a lock too early, or never: {old:?} and {new:?}"));
@@ -194,8 +197,8 @@ impl Storm {
         self.replicas[replicas.clone()].iter_mut().for_each(Replica::install_again);
         self.replicas[replicas.clone()].iter_mut().for_each(|replica| replica.is_listed = true);
         let first = &self.replicas[replicas.start];
-        let (host, restoring) =
-            (first.host, restore::restore(backup, lock_delay_ms, first.disk.begin(), first.member()));
+        let host = first.host;
+        let restoring = restore::restore(backup, lock_delay_ms, first.disk.begin(), first.member());
         let (done, is_done) = tokio::sync::oneshot::channel();
         self.engine.start(host, async move {
             drop(done.send(restoring.await.map_err(|error| format!("{error:#}"))));

@@ -27,7 +27,8 @@ pub(super) async fn restore(
     disk: Arc<dyn Disk>,
     (replica, member): (ReplicaId, Member),
 ) -> Result<()> {
-    let (header, mut state) = (backup.header(), backup.state().clone());
+    let header = backup.header();
+    let mut state = backup.state().clone();
     let now_ms = system_clocks().wall_ns / 1_000_000;
     state.delay_all_locks(lock_delay_ms, now_ms);
     state.fence_as(&header.cell);

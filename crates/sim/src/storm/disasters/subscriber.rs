@@ -80,8 +80,8 @@ impl Subscriber {
         if let Some((kind, copy)) = copies.into_iter().find(|(_, copy)| copy.as_ref() != Some(&files)) {
             return Some(format!("its {kind} shows {copy:?} instead of {files:?}"));
         }
-        let (paths, edition) =
-            (ephemeral_paths(self.incarnation, shared.edition), shared.edition.to_string());
+        let paths = ephemeral_paths(self.incarnation, shared.edition);
+        let edition = shared.edition.to_string();
         let wrong = paths.into_iter().find(|path| contents(path).is_none_or(|found| found != edition))?;
         Some(format!(
             "its ephemeral file {wrong} has the contents {:?} instead of {edition}",
@@ -109,7 +109,8 @@ async fn main(application: Application, way: Way, shared: Arc<Mutex<Shared>>) {
 
 async fn follow_watch(client: &Client, shared: &Mutex<Shared>) -> Error {
     let mut watch = persist(|| client.watch(DIRECTORY).subtree().into_future()).await;
-    let (mut files, mut stale) = (Files::new(), paths().collect::<Vec<_>>());
+    let mut files = Files::new();
+    let mut stale = paths().collect::<Vec<_>>();
     loop {
         for path in stale {
             match persist(|| async { contents(client.get(&*path).await) }).await {

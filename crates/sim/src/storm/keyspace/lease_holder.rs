@@ -32,7 +32,8 @@ pub(in crate::storm) async fn hold_leases(application: Application, mut random: 
 async fn hold(connection: &mut Connection, random: &mut StdRng, lasts: Duration) -> Result<(), Status> {
     let Application { journal, number, .. } = connection.application.clone();
     let client = connection.client().await;
-    let (asked, mut ends) = (now_ns(), Instant::now() + lasts);
+    let asked = now_ns();
+    let mut ends = Instant::now() + lasts;
     let grant = pb::LeaseGrantRequest { ttl: lasts.as_secs() as i64, id: 0 };
     let pb::LeaseResponse { id, ttl, .. } =
         connection.finish(client.call(methods::LEASE_GRANT, &grant)).await?;
@@ -67,7 +68,8 @@ async fn hold(connection: &mut Connection, random: &mut StdRng, lasts: Duration)
 
 /// Returns whether the lease still exists.
 async fn renew(connection: &mut Connection, id: i64) -> Result<bool, Status> {
-    let (client, asked) = (connection.client().await, now_ns());
+    let client = connection.client().await;
+    let asked = now_ns();
     let ttl = connection.finish(client.call(methods::LEASE_KEEP_ALIVE, &pb::LeaseId { id })).await?.ttl;
     match ttl {
         0 => connection.application.journal.lose_lease(id),

@@ -44,7 +44,8 @@ impl Watches {
     /// Opens a stream with a watch of all keys from this revision on.
     pub(in crate::storm) async fn open(connection: &mut Connection, start: i64) -> Result<Self, Status> {
         let client = connection.client().await;
-        let (journal, replica) = (connection.application.journal.clone(), connection.address().to_owned());
+        let journal = connection.application.journal.clone();
+        let replica = connection.address().to_owned();
         let (requests, responses) = connection.finish(client.open(methods::WATCH)).await?;
         let mut watches = Self { journal, replica, requests, responses, watches: BTreeMap::new() };
         let range = worker::ALL_KEYS;
@@ -173,7 +174,8 @@ pub(in crate::storm) async fn watch(application: Application, mut random: StdRng
             sleep(PROGRESS_PAUSE).await;
             continue;
         };
-        let (result, before) = (watches.follow(&mut random).await, start);
+        let result = watches.follow(&mut random).await;
+        let before = start;
         start = watches.resumes_at();
         match result {
             Err(status) => {

@@ -73,7 +73,8 @@ impl Worker {
     }
 
     fn request(&mut self) -> Request {
-        let (number, range) = (self.random.random_range(0..KEYS), any_range(&mut self.random));
+        let number = self.random.random_range(0..KEYS);
+        let range = any_range(&mut self.random);
         let steps = |then| Request { then, ..Request::default() };
         match self.random.random_range(0..100) {
             0..20 => Request::of(self.put(number)),

@@ -34,7 +34,8 @@ impl Loads {
     pub(super) async fn puts_and_reads(&self) -> Result<Figures> {
         let padding = "x".repeat(VALUE_BYTES - 16);
         let put = async |client: &mut Connection, number: usize| {
-            let (path, value) = (format!("kv/bench/{}", number % KEYS), format!("{number:016}{padding}"));
+            let path = format!("kv/bench/{}", number % KEYS);
+            let value = format!("{number:016}{padding}");
             ensure!(client.call("PUT", &path, &value).await?.body.contains("true"), "a put was refused");
             Ok(())
         };
@@ -47,7 +48,8 @@ impl Loads {
 
     /// From sending a registration until the last waiting client has it.
     pub(super) async fn fan_out(&self, clients: usize) -> Result<Figures> {
-        let (mut writer, mut waiters) = (self.leader().await?, self.connect(clients).await?);
+        let mut writer = self.leader().await?;
+        let mut waiters = self.connect(clients).await?;
         register(&mut writer, 0, 1).await?;
         let mut times = Vec::new();
         for port in 2..2 + REGISTRATIONS {
@@ -60,7 +62,8 @@ impl Loads {
 
     /// What all servers use while queries wait.
     pub(super) async fn idle(&self, queries: usize) -> Result<Figures> {
-        let (mut writer, mut groups) = (self.leader().await?, Vec::new());
+        let mut writer = self.leader().await?;
+        let mut groups = Vec::new();
         for service in 0..SERVICES {
             register(&mut writer, service, 1).await?;
         }
@@ -83,7 +86,8 @@ impl Loads {
     pub(super) async fn heartbeats(&self, bramah: &Bramah, checks: usize) -> Result<Figures> {
         self.once_each(checks, async |client, number| {
             let check = json!({ "TTL": "10m", "Status": "passing" });
-            let (name, id) = (format!("job-{}", number % SERVICES), number.to_string());
+            let name = format!("job-{}", number % SERVICES);
+            let id = number.to_string();
             let service = json!({ "Name": name, "ID": id, "Port": 80, "Check": check });
             client.call("PUT", "agent/service/register", &service.to_string()).await.map(drop)
         })
@@ -125,7 +129,8 @@ impl Loads {
         let start = Instant::now() + WARM_UP;
         let measured = start..start + self.duration;
         let work = async |(mut number, mut client)| {
-            let (mut latencies, mut sent) = (Vec::new(), Instant::now());
+            let mut latencies = Vec::new();
+            let mut sent = Instant::now();
             while sent < measured.end {
                 call(&mut client, number).await?;
                 let now = Instant::now();
@@ -200,7 +205,8 @@ async fn wake(
     port: u16,
     waiters: &mut [Connection],
 ) -> Result<Duration> {
-    let (news, began) = (format!("\"Port\":{port}"), Instant::now());
+    let news = format!("\"Port\":{port}");
+    let began = Instant::now();
     let all = try_join_all(waiters.iter_mut().map(async |waiter| {
         let body = waiter.receive().await.context("a waiting query has failed")?.body;
         ensure!(body.contains(&news), "a query has ended without the change: {body}");

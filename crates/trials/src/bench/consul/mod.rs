@@ -34,7 +34,10 @@ const PATIENCE: Duration = Duration::from_secs(300);
 type Results = BTreeMap<String, BTreeMap<&'static str, Vec<f64>>>;
 
 pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Result<ExitCode> {
-    let (mut quick, mut json, mut seconds, mut turns) = (false, false, None, None);
+    let mut quick = false;
+    let mut json = false;
+    let mut seconds = None;
+    let mut turns = None;
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("peer") => drop(arguments.value()?),
@@ -50,7 +53,8 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
         return run_optimised(&root);
     }
     let (usual, many) = if quick { (1, 1_000) } else { (3, 10_000) };
-    let (duration, turns) = (Duration::from_secs(seconds.unwrap_or(usual)), turns.unwrap_or(usual));
+    let duration = Duration::from_secs(seconds.unwrap_or(usual));
+    let turns = turns.unwrap_or(usual);
     processes::end_all_on_signal()?;
     // The servers inherit this.
     let maximum = getrlimit(Resource::Nofile).maximum;
@@ -63,7 +67,8 @@ pub(super) fn run(mut arguments: lexopt::Parser, program: Option<&Path>) -> Resu
     let folder = workspace::target(&root)?.join("bench").join(PEER);
     new_folder(&folder)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (mut results, mut version) = (Results::new(), String::new());
+    let mut results = Results::new();
+    let mut version = String::new();
     // Memory is measured in one more turn, whose servers have had no other load.
     for turn in 1..=turns + 1 {
         for (name, store) in &systems {

@@ -45,7 +45,8 @@ pub(super) fn compact(run: &Run) -> Result<()> {
 
 /// Yields the numbers below `count` in turn, each once in `interval`.
 fn turns(run: &Run, count: usize, interval: Duration) -> impl Iterator<Item = usize> {
-    let (start, pause) = (run.now(), interval / count as u32);
+    let start = run.now();
+    let pause = interval / count as u32;
     (0..)
         .take_while(move |turn| run.sleep_until(start + pause / 2 + pause * *turn))
         .map(move |turn| turn as usize % count)
@@ -72,7 +73,8 @@ pub(super) fn check_caches(run: &Run, caches: &[WatchCache<'_>]) -> Result<()> {
 
 /// Reads pods before their deletion, one call at a time. Each second, the next API server does that.
 pub(super) fn read_pods(run: &Run) -> Result<()> {
-    let (rate, mut key) = (READS_PER_POD * run.plan.churn, Vec::new());
+    let rate = READS_PER_POD * run.plan.churn;
+    let mut key = Vec::new();
     let start = run.now();
     while rate > 0 && run.sleep_until(start) {
         let second = (run.now() - start).as_secs();
@@ -94,7 +96,8 @@ pub(super) fn grant_event_lease(run: &Run) -> Result<()> {
 }
 
 pub(super) fn rotate_event_leases(run: &Run) -> Result<()> {
-    let (mut granted, mut earlier_events) = (run.now(), 0);
+    let mut granted = run.now();
+    let mut earlier_events = 0;
     while run.sleep_until(run.now() + RETRY_PAUSE) {
         let events = run.ledger().writes[Kind::Event as usize];
         if events >= earlier_events + EVENTS_PER_LEASE || run.now() > granted + LEASE_REUSE {

@@ -87,7 +87,8 @@ fn measure(
     target: &Path,
     steps: fn(&Run, &Replicas<'_>, &mut Figures) -> Result<()>,
 ) -> Result<Figures> {
-    let (scratch, addresses) = (Scratch::new(target)?, free_addresses(plan.replicas)?);
+    let scratch = Scratch::new(target)?;
+    let addresses = free_addresses(plan.replicas)?;
     let run = &Run::new(system.name(), plan, addresses);
     let replicas = &Replicas::new(run, system, &scratch.folder, &target.join(LOGS))?;
     let mut figures = Figures { title: run.name.to_owned(), ..Figures::default() };

@@ -44,7 +44,8 @@ impl<'a> Objects<'a> {
     }
 
     pub(super) fn state(&mut self, object: Object) -> &mut State {
-        let (states, index) = (&mut self.states[object.kind as usize], object.number as usize);
+        let states = &mut self.states[object.kind as usize];
+        let index = object.number as usize;
         if states.len() <= index {
             states.resize(index + 1, State::default());
         }
@@ -55,7 +56,8 @@ impl<'a> Objects<'a> {
     pub(super) fn request(&mut self, Write { object, deletes, .. }: Write, event_lease: u64) -> TxnRequest {
         let state = *self.state(object);
         object.key(&mut self.key);
-        let (key, stamp) = (Bytes::copy_from_slice(&self.key), stamp(object, state.writes + 1));
+        let key = Bytes::copy_from_slice(&self.key);
+        let stamp = stamp(object, state.writes + 1);
         let rest =
             &self.noise[stamp as usize % NOISE_BYTES..][size_of_val(&stamp)..object.value_bytes(self.plan)];
         let lease = if object.kind == Kind::Event { event_lease } else { 0 };

@@ -28,7 +28,8 @@ pub(super) struct Reading {
 
 impl Reading {
     pub(super) fn take(run: &Run, replicas: &Replicas<'_>) -> Result<Self> {
-        let (replicas, generator) = (replicas.used()?, Usage::of(std::process::id())?);
+        let replicas = replicas.used()?;
+        let generator = Usage::of(std::process::id())?;
         let record = lock(&run.record);
         Ok(Reading {
             time: run.now(),
@@ -68,7 +69,8 @@ fn line(run: &Run, last: &Reading, now: &Reading) -> String {
             record.unfinished,
         )
     };
-    let ([p50, p99, max], [_, late, _]) = (percentiles(&latencies), percentiles(&lateness));
+    let [p50, p99, max] = percentiles(&latencies);
+    let [_, late, _] = percentiles(&lateness);
     let each = |digits: usize, figure: &dyn Fn(usize) -> f64| {
         Vec::from_iter((0..now.replicas.len()).map(|replica| format!("{:.digits$}", figure(replica))))
             .join(" ")

@@ -110,7 +110,8 @@ impl Run {
 
     /// The gigabytes of current keys and values, and the same with the history that the store has to keep.
     pub(super) fn gigabytes(&self) -> [f64; 2] {
-        let (compacted, ledger) = (self.compacted_bytes.load(Relaxed), self.ledger());
+        let compacted = self.compacted_bytes.load(Relaxed);
+        let ledger = self.ledger();
         [ledger.data_bytes(), ledger.written_bytes - compacted].map(|bytes| bytes as f64 / 1e9)
     }
 

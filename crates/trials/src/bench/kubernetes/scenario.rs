@@ -200,7 +200,8 @@ impl Scenario<'_> {
         for &(role, replica) in &faults.roles {
             let mut add = |name: &str, value| figures.add(format!("{role} replica: {name}"), value);
             let disk_writes = last.rate(first, |at| at.replicas[replica].disk_writes);
-            let (resident, peak) = (last.replicas[replica].resident / 1e9, last.replicas[replica].peak / 1e9);
+            let resident = last.replicas[replica].resident / 1e9;
+            let peak = last.replicas[replica].peak / 1e9;
             add("cores", last.rate(first, |at| at.replicas[replica].cpu_seconds));
             add("disk writes, MB/s", disk_writes / 1e6);
             add("disk writes / data written", disk_writes / written);

@@ -32,7 +32,9 @@ pub(super) fn measure(run: &Run, replicas: &Replicas<'_>, figures: &mut Figures)
     let mut writer = Writer::new(run);
     let seconds = run.during("loading", || writer.put_all(population(&run.plan)))?;
     run.during("settling", || settle(run, replicas))?;
-    let (keys, bytes, loaded) = (run.plan.pods as f64, run.ledger().data_bytes() as f64, used()?);
+    let keys = run.plan.pods as f64;
+    let bytes = run.ledger().data_bytes() as f64;
+    let loaded = used()?;
     figures.add("keys", keys);
     figures.add("data, GB", bytes / 1e9);
     figures.add("loading, s per GB", seconds * 1e9 / bytes);
@@ -50,7 +52,8 @@ pub(super) fn measure(run: &Run, replicas: &Replicas<'_>, figures: &mut Figures)
     figures.add("peak memory / data", used()?.peak / bytes);
 
     run.during("reads", || time_reads(run, figures))?;
-    let (puts, before) = (PUTS.min(run.plan.pods), used()?);
+    let puts = PUTS.min(run.plan.pods);
+    let before = used()?;
     let seconds = run.during("puts", || writer.put_all((0..puts).map(|number| random_pod(run, number))))?;
     figures.add("concurrent guarded put, µs", seconds * 1e6 / puts as f64);
     figures.add(
@@ -89,7 +92,9 @@ fn time_reads(run: &Run, figures: &mut Figures) -> Result<()> {
 }
 
 fn median_micros(run: &Run, mut read: impl FnMut(&[u8]) -> Result<u64>) -> Result<f64> {
-    let (mut samples, mut key, end) = (Vec::new(), Vec::new(), run.now() + READ_FOR);
+    let mut samples = Vec::new();
+    let mut key = Vec::new();
+    let end = run.now() + READ_FOR;
     while run.now() < end {
         random_pod(run, samples.len() as u64).key(&mut key);
         let began = run.now();

@@ -169,7 +169,8 @@ impl<'a> WatchCache<'a> {
                 asked = self.run.now();
                 send(RequestUnion::ProgressRequest(Empty {}))?;
             }
-            let (mut next, mut bytes) = (client.within(RETRY_PAUSE, responses.next()), 0);
+            let mut next = client.within(RETRY_PAUSE, responses.next());
+            let mut bytes = 0;
             while let Some(response) = next {
                 let response = response?.context("the stream ended")?;
                 bytes += response.encoded_len();
@@ -193,7 +194,8 @@ impl<'a> WatchCache<'a> {
 
     /// Waits until the cache has reached the last revision, and checks that it has seen every write.
     pub(super) fn verify(&self, revision: u64) -> Result<()> {
-        let (prefix, ledger) = (self.kind.prefix(), self.run.ledger());
+        let prefix = self.kind.prefix();
+        let ledger = self.run.ledger();
         let view = self.run.retry(|| {
             let view = *lock(&self.view);
             ensure!(
@@ -203,7 +205,8 @@ impl<'a> WatchCache<'a> {
             );
             Ok(view)
         })?;
-        let (contents, writes) = (ledger.contents[self.kind as usize], ledger.writes[self.kind as usize]);
+        let contents = ledger.contents[self.kind as usize];
+        let writes = ledger.writes[self.kind as usize];
         ensure!(
             view.contents == contents && (view.writes == writes || view.relists > 0),
             "a watch of {prefix} has a gap: it has {view:?}, but {writes} writes made {contents:?}"

@@ -27,10 +27,12 @@ pub(super) struct Echoes {
 
 impl Echoes {
     pub(super) fn start() -> Result<Self> {
-        let (mut addresses, mut threads) = (Vec::new(), Vec::new());
+        let mut addresses = Vec::new();
+        let mut threads = Vec::new();
         let stop = Arc::new(AtomicBool::new(false));
         for _ in 0..2 {
-            let (socket, stop) = (socket()?, Arc::clone(&stop));
+            let socket = socket()?;
+            let stop = Arc::clone(&stop);
             addresses.push(socket.local_addr()?.to_string());
             threads.push(beside_the_proxy(move || {
                 let mut buffer = [0; 2_048];
@@ -73,7 +75,8 @@ fn beside_the_proxy<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static
 
 /// Waits until the proxy forwards a datagram and its answer.
 pub(super) fn wait_until_carried(address: &str, within: Duration) -> Result<()> {
-    let (socket, ends) = (socket()?, Instant::now() + within);
+    let socket = socket()?;
+    let ends = Instant::now() + within;
     socket.connect(address)?;
     while Instant::now() < ends {
         if socket.send(MESSAGE).is_ok() && socket.recv(&mut [0; 16]).is_ok() {

@@ -57,7 +57,8 @@ impl Instances {
 
 pub(super) fn instances(folder: &Path, cores: &str) -> Result<Instances> {
     let addresses = || Ok::<_, anyhow::Error>(vec![free_address()?, free_address()?]);
-    let (http1, http2) = (addresses()?, addresses()?);
+    let http1 = addresses()?;
+    let http2 = addresses()?;
     let mut servers = String::new();
     for listen in &http1 {
         servers += &format!(

@@ -29,7 +29,8 @@ pub(super) struct RouteCell {
 impl RouteCell {
     /// Starts it on these cores, registers the instances, and stores the table.
     pub(super) fn start(program: &Path, cores: &str, instances: &[String], scratch: &Path) -> Result<Self> {
-        let (address, peers) = (free_address()?, free_address()?);
+        let address = free_address()?;
+        let peers = free_address()?;
         let mut command = pinned(cores, program);
         command
             .args(["server", "--cell", "bench", "--replica", "1", "--bootstrap", "--data"])
@@ -83,7 +84,9 @@ impl RouteCell {
     /// Changes the table ten times a second while `load` runs. Returns its result, and the number of changes.
     pub(super) fn changing<T: Send>(&self, load: impl FnOnce() -> Result<T> + Send) -> Result<(T, u32)> {
         thread::scope(|scope| {
-            let (running, began, mut changes) = (scope.spawn(load), Instant::now(), 0);
+            let running = scope.spawn(load);
+            let began = Instant::now();
+            let mut changes = 0;
             while !running.is_finished() {
                 changes += 1;
                 self.apply(HOSTS + changes as usize % 2)?;
@@ -95,7 +98,8 @@ impl RouteCell {
 
     /// The time from the start of `bramah route apply` until the proxy uses a table of 10,000 routes.
     pub(super) fn time_large_table(&self, proxy: &str) -> Result<Duration> {
-        let (began, hosts) = (Instant::now(), 10_000 / SERVICES);
+        let began = Instant::now();
+        let hosts = 10_000 / SERVICES;
         self.apply(hosts)?;
         while let Err(error) = ask(&mut TcpStream::connect(proxy)?, &format!("h{}.example", hosts - 1), "/s0")
         {

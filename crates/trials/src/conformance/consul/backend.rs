@@ -14,7 +14,8 @@ pub(super) struct Backend {
 
 impl Backend {
     pub(super) fn start(name: &'static str) -> io::Result<Self> {
-        let (listener, is_healthy) = (TcpListener::bind("127.0.0.1:0")?, Arc::new(AtomicBool::new(true)));
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let is_healthy = Arc::new(AtomicBool::new(true));
         let backend = Backend { address: listener.local_addr()?, is_healthy: Arc::clone(&is_healthy) };
         thread::spawn(move || {
             for client in listener.incoming().flatten() {

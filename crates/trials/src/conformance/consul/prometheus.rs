@@ -14,7 +14,8 @@ use super::tool::Tool;
 
 pub(crate) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let prometheus = Tool::from_conda(setting, "prometheus=2.34.0", "prometheus")?;
-    let (mut site, address) = (Site::at_follower(setting)?, free_address()?);
+    let mut site = Site::at_follower(setting)?;
+    let address = free_address()?;
     let discovery = json!({ "server": site.http, "tags": ["metrics"], "refresh_interval": "1s" });
     let job = json!({ "job_name": "web", "scrape_interval": "1s", "consul_sd_configs": [discovery] });
     fs::write(setting.folder.join("prometheus.yml"), json!({ "scrape_configs": [job] }).to_string())?;

@@ -14,7 +14,8 @@ use super::tool::Tool;
 
 pub(crate) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     build(setting)?;
-    let (mut site, address) = (Site::at_follower(setting)?, free_address()?);
+    let mut site = Site::at_follower(setting)?;
+    let address = free_address()?;
     let answers = |address: &str, path, expected: &str| becomes(expected, || http::get_text(address, path));
     site.put("kv/config/shop/greeting", "hello")?;
     let blue = site.register("blue", &[])?;
@@ -38,7 +39,8 @@ pub(crate) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     if site.datacenter.is_consul() {
         tally.leave_out(&[("traffic from the proxy", "it is a command of Bramah")]);
     } else {
-        let (cell, proxy) = (site.datacenter.cell_addresses(), free_address()?);
+        let cell = site.datacenter.cell_addresses();
+        let proxy = free_address()?;
         let line = format!("--addresses {cell} proxy --service shop --listen {proxy}");
         let _proxy = Tool::new(setting, setting.store.program()).start("proxy", &line)?;
         tally.step("it gets traffic from `bramah proxy`", || answers(&proxy, "/greeting", "welcome"))?;

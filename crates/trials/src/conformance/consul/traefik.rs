@@ -16,7 +16,8 @@ const TAGS: &[&str] = &["traefik.enable=true", "traefik.http.routers.web.rule=Pa
 
 pub(crate) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
     let traefik = Tool::from_conda(setting, "traefik=3.7.1", "traefik")?;
-    let (mut site, address) = (Site::at_follower(setting)?, free_address()?);
+    let mut site = Site::at_follower(setting)?;
+    let address = free_address()?;
     let route_to = |site: &Site, backend: &Backend| {
         site.put(
             "kv/traefik/http/services/fixed/loadbalancer/servers/0/url",

@@ -89,7 +89,8 @@ pub(crate) fn run(setting: &Setting, tally: &mut Tally) -> Result<()> {
 }
 
 fn start(setting: &Setting, vault: &Tool, site: &Site, name: &str) -> Result<(String, Running)> {
-    let (address, cluster) = (free_address()?, free_address()?);
+    let address = free_address()?;
+    let cluster = free_address()?;
     let configuration = json!({
         "storage": { "consul": { "address": site.http } },
         "listener": { "tcp": { "address": address, "cluster_address": cluster, "tls_disable": true } },

@@ -109,7 +109,8 @@ impl Job<'_> {
             adopt_orphans().map_err(broken)?;
         }
         let launch = launch.and_then(Launch::if_alive).map_or_else(|| self.launch(), Ok).map_err(broken)?;
-        let (supervisor, others) = (launch.helper(), launch.others());
+        let supervisor = launch.helper();
+        let others = launch.others();
         let session = self.session.and_then(|(client, _)| client.session()).map(|session| session.session);
         let environment = self.environment.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
         let start = Start {
@@ -123,7 +124,9 @@ impl Job<'_> {
         let mut reports = BufReader::new(reports).lines();
         let mut lost = pin!(lost);
         let mut first = pin!(first);
-        let (mut status, mut why, mut is_told) = (None, None, false);
+        let mut status = None;
+        let mut why = None;
+        let mut is_told = false;
         let mut command = None;
         let mut latest = Duration::MAX;
         loop {

@@ -61,7 +61,8 @@ pub(crate) async fn restore_at_start(
     for reason in &found.passed_over {
         tracing::warn!(target: LOG_TARGET, "a newer backup cannot be used: {reason}");
     }
-    let (header, resume) = (found.backup.header().clone(), super::resume_note(&found.backup));
+    let header = found.backup.header().clone();
+    let resume = super::resume_note(&found.backup);
     let member =
         config.members.iter().find(|(id, _)| *id == config.replica).map(|(_, member)| member.clone());
     let into =

@@ -30,7 +30,9 @@ pub(super) async fn run(shared: &Shared, args: &DeletionsArgs) -> Result<(), Fai
     let prefix = prefix.as_deref().unwrap_or_default().as_bytes();
     let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
     let since_ms = search.since.unwrap_or(0);
-    let (mut found, mut hidden, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut hidden = Vec::new();
+    let mut problems = Vec::new();
     // After a restore to a wrong moment, the deletion is in an earlier history.
     let is_recent = |history: &&StoredHistory| {
         history.ends_after_gap() || history.spans().last().is_some_and(|span| span.to_ms + 1_000 > since_ms)
@@ -46,7 +48,8 @@ pub(super) async fn run(shared: &Shared, args: &DeletionsArgs) -> Result<(), Fai
     );
     let value = json!({ "deletions": found.iter().zip(&commands).map(as_json).collect::<Value>(), "omitted": hidden.len(), "problems": problems });
     let note = hidden.first().map(|Deletion { time_ms, before, .. }| {
-        let (count, time) = (with_noun(hidden.len() as u64, "smaller deletion"), utc_text(*time_ms));
+        let count = with_noun(hidden.len() as u64, "smaller deletion");
+        let time = utc_text(*time_ms);
         format!("\nnot shown: {count}, the first at {time} (after {before}); raise --limit, or narrow --since and --prefix")
     });
     let mut text = describe(&found, has_several) + &note.unwrap_or_default();

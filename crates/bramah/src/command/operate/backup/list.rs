@@ -46,7 +46,8 @@ fn describe(history: &StoredHistory) -> String {
     let spans = history.spans();
     for (place, span) in spans.iter().enumerate() {
         // Times are shown in whole seconds, so only the entry names the very end.
-        let (from, to) = (utc_text(span.from_ms + 1_000), utc_text(span.to_ms));
+        let from = utc_text(span.from_ms + 1_000);
+        let to = utc_text(span.to_ms);
         lines.push(format!(
             "  restorable  {from} to {to} (entry:{} to entry:{})",
             span.first_entry, span.last_entry

@@ -31,10 +31,14 @@ pub(super) async fn run(shared: &Shared, args: RestoreArgs) -> Result<(), Failur
     let RestoreArgs { data, member, lock_delay, .. } = args;
     let addresses = Member { peer_address: member.peers.clone(), client_address: member.clients.clone() };
     let into = Restored { cell, replica: member.id, member: addresses };
-    let (revision, resume) = (backup.header().revision, super::resume_note(&backup));
+    let revision = backup.header().revision;
+    let resume = super::resume_note(&backup);
     let owner = recovery::restore_with_lock_delay(backup, into, &data, lock_delay).await?;
-    let (folder, cell, id) = (data.display(), &owner.cell, owner.replica);
-    let (peers, clients) = (&member.peers, &member.clients);
+    let folder = data.display();
+    let cell = &owner.cell;
+    let id = owner.replica;
+    let peers = &member.peers;
+    let clients = &member.clients;
     let text = format!(
         "{notes}{folder} is the data folder of a new cell: start its replica with\n  bramah server --cell {cell} --replica {id} \
          --data {folder} --members {id}={peers}/{clients} --peers-listen {peers} --clients-listen {clients}\nthen add \

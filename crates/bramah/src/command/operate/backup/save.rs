@@ -64,7 +64,8 @@ async fn save(shared: &Shared, file: &Path) -> Result<(BackupHeader, u64), Failu
 
 /// Asks one replica after the other.
 async fn open(shared: &Shared) -> Result<BackupStream, Failure> {
-    let (client, mut last) = (builder(shared, ""), None);
+    let client = builder(shared, "");
+    let mut last = None;
     for address in &shared.addresses {
         match client.backup_from(address).await {
             Ok(stream) => return Ok(stream),

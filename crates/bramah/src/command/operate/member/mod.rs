@@ -118,7 +118,8 @@ fn says(ids: &[u64], what: &str) -> String {
 /// Asks the replicas in turn until one has passed the change on, which every replica that knows a leader can.
 async fn change_at_any(shared: &Shared, change: &MemberChange) -> Result<Vec<Member>, Failure> {
     let until = Instant::now() + shared.timeout;
-    let (mut begun, mut last) = (false, None);
+    let mut begun = false;
+    let mut last = None;
     loop {
         let mut again = false;
         for address in &shared.addresses {

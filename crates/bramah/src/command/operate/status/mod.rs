@@ -38,7 +38,8 @@ pub async fn run(shared: &Shared, args: StatusArgs) -> Result<(), Failure> {
     survey.problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
     let Some(best) = survey.best() else { return Ok(()) };
     let view = View { best, survey: &survey, mounts };
-    let (mut text, mut json) = (view.text(args.digest), view.as_json());
+    let mut text = view.text(args.digest);
+    let mut json = view.as_json();
     crate::command::other_cells::mirror::add_to_status(shared, leader.as_deref(), &mut text, &mut json).await;
     Printer { json: shared.is_json() }.answer(text, json)?;
     if args.check { view.check() } else { Ok(()) }
@@ -201,7 +202,8 @@ fn keyspace(keyspace: &KeyspaceStatus) -> Option<String> {
 }
 
 fn consul(consul: ConsulStatus) -> String {
-    let (keys, sessions) = (with_noun(consul.keys, "key"), with_noun(consul.sessions, "session"));
+    let keys = with_noun(consul.keys, "key");
+    let sessions = with_noun(consul.sessions, "session");
     format!("Consul's API: {keys}, {sessions}; {}\n", bytes(consul.bytes))
 }
 
@@ -328,7 +330,9 @@ fn sync(microseconds: u64) -> String {
 /// A duration in readable form, with its two largest units.
 pub(crate) fn duration(length: Duration) -> String {
     let seconds = length.as_secs();
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
+    let days = seconds / 86_400;
+    let hours = seconds / 3_600 % 24;
+    let minutes = seconds / 60 % 60;
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{seconds}s"),
         (0, 0, _) => format!("{minutes}m {}s", seconds % 60),
@@ -339,6 +343,7 @@ pub(crate) fn duration(length: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
+    use bramah_client::Error;
     use bramah_client::diagnosis::{self, PeerLink, StatusReply};
 
     use super::*;

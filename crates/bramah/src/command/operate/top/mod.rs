@@ -49,7 +49,8 @@ pub async fn run(shared: &Shared, args: TopArgs) -> Result<(), Failure> {
 /// Prints one picture. Rates need two samples.
 async fn once(shared: &Shared, interval: Duration) -> Result<(), Failure> {
     let mut view = View::default();
-    let (connect, limit) = (status_builder(shared), shared.timeout.min(STATUS_LIMIT));
+    let connect = status_builder(shared);
+    let limit = shared.timeout.min(STATUS_LIMIT);
     let replies = ask(&connect, &shared.addresses, &mut view.members, limit).await;
     if replies.iter().all(|(_, reply)| reply.is_err()) {
         return Err(nobody(&shared.addresses, &replies));
@@ -71,7 +72,8 @@ async fn watch(shared: &Shared, interval: Duration, terminal: &Terminal) -> Resu
     let resized = signal(SignalKind::window_change());
     let mut resized =
         resized.map_err(|error| Failure::refused(format!("cannot listen for signals: {error}")))?;
-    let (connect, limit) = (status_builder(shared), shared.timeout.min(STATUS_LIMIT));
+    let connect = status_builder(shared);
+    let limit = shared.timeout.min(STATUS_LIMIT);
     let mut view = View::default();
     loop {
         let began = Instant::now();

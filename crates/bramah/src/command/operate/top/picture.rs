@@ -85,7 +85,8 @@ impl Picture<'_> {
             (Some(leader), None) => format!("leader is replica {leader} (term {})", self.now.term),
             (None, _) => "there is no leader".to_owned(),
         };
-        let (nodes, sessions) = (with_separators(best.nodes), with_separators(best.sessions));
+        let nodes = with_separators(best.nodes);
+        let sessions = with_separators(best.sessions);
         format!("cell {}: {leader}; {nodes} nodes, {sessions} sessions", best.cell)
     }
 

@@ -36,7 +36,8 @@ impl Line {
 pub(super) fn cut(text: &str, width: usize) -> String {
     let wide: usize = text.chars().map(columns).sum();
     let room = if wide > width { width.saturating_sub(1) } else { width };
-    let (mut cut, mut used) = (String::new(), 0);
+    let mut cut = String::new();
+    let mut used = 0;
     for char in text.chars() {
         if used + columns(char) > room {
             break;

@@ -28,7 +28,8 @@ pub(super) async fn of_limits(
     args: &EtcdAccess,
     url: &EtcdUrl,
 ) -> Result<Vec<String>, Failure> {
-    let (etcd, cell) = (&source::connect(shared, args, url).await?, &Connection::to_cell(shared).await?);
+    let etcd = &source::connect(shared, args, url).await?;
+    let cell = &Connection::to_cell(shared).await?;
     let mut losses = Vec::new();
     let own_quota = match quota(cell).await {
         // A discarded keyspace refuses that call.
@@ -36,7 +37,8 @@ pub(super) async fn of_limits(
         known => known,
     };
     if let Some((theirs, ours)) = more(quota(etcd).await, own_quota) {
-        let (shown, ours) = (bytes(theirs as u64), bytes(ours as u64));
+        let shown = bytes(theirs as u64);
+        let ours = bytes(ours as u64);
         losses.push(format!(
             "etcd may hold {shown}, and the cell {ours}: give the replicas more memory or, if / has a quota, run `bramah quota set / --bytes {theirs}`"
         ));
@@ -65,7 +67,8 @@ pub(super) async fn of_limits(
 
 /// The same for protections, which the import itself may bring along.
 pub(super) async fn of_protections(shared: &Shared, args: &EtcdAccess, url: &EtcdUrl) -> Vec<String> {
-    let (mut losses, has_tls) = (Vec::new(), tls_settings(&shared.tls).is_some());
+    let mut losses = Vec::new();
+    let has_tls = tls_settings(&shared.tls).is_some();
     if source::has_tls(args, url) && !has_tls {
         losses.push("etcd uses TLS, but the cell uses plain text: set `tls.cert` and `tls.ca`".to_owned());
     }
@@ -124,7 +127,8 @@ async fn request_limit(server: &Connection) -> Option<usize> {
 }
 
 async fn txn_limit(server: &Connection) -> Option<usize> {
-    let (mut accepted, mut refused) = (0, MAX_TXN_OPS + 1);
+    let mut accepted = 0;
+    let mut refused = MAX_TXN_OPS + 1;
     while refused - accepted > 1 {
         let count = usize::midpoint(accepted, refused);
         let compare = vec![pb::Compare { key: "k".into(), ..Default::default() }; count];

@@ -79,7 +79,8 @@ pub(super) async fn members(
         .call(MEMBER_LIST, &pb::MemberListRequest::default())
         .await
         .map_err(|status| source::refused(etcd, &status))?;
-    let (given, has_tls) = (list.header.unwrap_or_default().member_id, source::has_tls(args, url));
+    let given = list.header.unwrap_or_default().member_id;
+    let has_tls = source::has_tls(args, url);
     let first = format!("{}{}", if has_tls { "https://" } else { "" }, url.address.trim_end_matches('/'));
     let others = list.members.iter().filter(|it| it.id != given).filter_map(|it| address_of(it, has_tls));
     Ok([first].into_iter().chain(others).collect())

@@ -26,7 +26,8 @@ pub(super) async fn read(etcd: &Connection) -> Result<(Vec<Record>, Totals), Fai
         .call(RANGE, &pb::RangeRequest { key, range_end, count_only: true, ..Default::default() })
         .await
         .map_err(|status| refused(etcd, &status))?;
-    let (revision, mut keys) = (counted.header.unwrap_or_default().revision, Vec::new());
+    let revision = counted.header.unwrap_or_default().revision;
+    let mut keys = Vec::new();
     for range in RANGES {
         if keys.is_empty() || (keys.len() as i64) < counted.count {
             keys = read_range(etcd, range, revision).await?;
@@ -45,12 +46,13 @@ pub(super) async fn read(etcd: &Connection) -> Result<(Vec<Record>, Totals), Fai
     for id in keys.iter().map(|kv| kv.lease).filter(|id| *id != 0).collect::<BTreeSet<i64>>() {
         leases.push(Record::Lease { id, ttl: ttl_of(etcd, id).await? });
     }
-    let (mut records, mut last) = (Vec::new(), (0, 0));
+    let mut records = Vec::new();
+    let mut last = (0, 0);
     for pb::KeyValue { key, value, mod_revision, create_revision, version, lease } in keys {
         last = (mod_revision, if last.0 == mod_revision { last.1 + 1 } else { 0 });
         // kine counts no versions.
-        let (created, puts) =
-            (if create_revision > 0 { create_revision } else { mod_revision }, version.max(1));
+        let created = if create_revision > 0 { create_revision } else { mod_revision };
+        let puts = version.max(1);
         records.push(Record::Version(Version {
             key,
             value,

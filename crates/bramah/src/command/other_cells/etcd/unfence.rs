@@ -31,7 +31,8 @@ const STATE_DELAY: &str =
     "restore a backup of the cell; to use etcd's old data, give the longest lease of a lock as --lock-delay";
 
 pub(super) async fn run(shared: &Shared, args: &UnfenceArgs) -> Result<(), Failure> {
-    let (url, access) = (&args.source.from, &args.source.access);
+    let url = &args.source.from;
+    let access = &args.source.access;
     let connection = source::connect(shared, access, url).await.map_err(|failure| {
         let is_refused =
             access.from_user.as_deref() == Some(fence::NAME) && failure.exit != Exit::Unavailable;

@@ -28,7 +28,8 @@ pub(super) async fn finding(settings: &Settings) -> Option<Finding> {
             Finding::pass(CHECK, format!("the credentials can list the bucket {bucket}"))
         }
         BackupPlace::Folder(folder) => {
-            let (name, data) = (folder.display().to_string(), settings.data.clone());
+            let name = folder.display().to_string();
+            let data = settings.data.clone();
             match blocking::run(move || device(&folder) == device(&data)).await {
                 Some(true) => Finding::warn(
                     CHECK,

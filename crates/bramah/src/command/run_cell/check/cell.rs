@@ -31,7 +31,8 @@ pub(super) fn elections(slowest: Option<(Duration, u64)>) -> Finding {
 
 /// Whether the program can work in the cell. `newest`: the newest version of the cell that the program supports.
 pub(super) fn versions(settings: &Settings, newest: u32, statuses: &[&ReplicaStatus]) -> Finding {
-    let (check, program) = ("versions", env!("CARGO_PKG_VERSION"));
+    let check = "versions";
+    let program = env!("CARGO_PKG_VERSION");
     let supported = settings.hold_version.unwrap_or(newest);
     if supported > newest {
         return Finding::fail(

@@ -90,7 +90,8 @@ impl DiskFacts {
 }
 
 fn folder(settings: &Settings) -> Finding {
-    let (check, path) = ("data folder", settings.data.display());
+    let check = "data folder";
+    let path = settings.data.display();
     match probe::inspect_folder(&settings.data, &settings.cell, settings.replica) {
         Err(error) => Finding::fail(check, error.to_string(), ""),
         Ok(Some(_)) if settings.replace => Finding::warn(

@@ -107,10 +107,12 @@ pub(super) async fn ask_status(
     address: &str,
     limit: Duration,
 ) -> Result<Answer, String> {
-    let (asked, began) = (SystemTime::now(), Instant::now());
+    let asked = SystemTime::now();
+    let began = Instant::now();
     let status = clients.clone().deadline(limit).status_of(address, false).await;
     let status = status.map_err(|error| error.to_string())?;
-    let (took, asked) = (began.elapsed(), asked.duration_since(UNIX_EPOCH).unwrap_or_default());
+    let took = began.elapsed();
+    let asked = asked.duration_since(UNIX_EPOCH).unwrap_or_default();
     let clock_apart = status.clock_ms.map(|clock| apart(Duration::from_millis(clock), asked, took));
     Ok(Answer { status, clock_apart })
 }

@@ -56,7 +56,8 @@ pub async fn run(shared: &Shared, args: ServerArgs) -> Result<(), Failure> {
 /// How to connect to the ports for clients. Without flags for TLS, the settings of this replica say it: the others have
 /// similar ones.
 fn clients(flags: &ClientTls, settings: &Settings) -> ClientBuilder {
-    let (builder, options) = (plain_builder(flags), &settings.options);
+    let builder = plain_builder(flags);
+    let options = &settings.options;
     let has_flags = flags.https || flags.ca_file.as_ref().is_some_and(|file| !file.as_os_str().is_empty());
     let Some(tls) = &options.clients_tls else { return builder };
     if has_flags || options.accept_plain_text {
@@ -165,7 +166,8 @@ async fn findings(settings: &Settings, asking: &Asking) -> Vec<Finding> {
         Some(address) => Some(members::ask_status(&asking.clients, &address.to_string(), limit).await),
         None => None,
     };
-    let (copy, data) = (settings.clone(), settings.data.clone());
+    let copy = settings.clone();
+    let data = settings.data.clone();
     let ports = async {
         let process = blocking::run(move || process::user_of(&data)).await.flatten();
         (process, ports::findings(settings, process, own.as_ref(), limit).await)

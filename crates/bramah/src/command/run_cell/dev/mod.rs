@@ -249,7 +249,8 @@ fn client_flags(addresses: &[String], authority: Option<&Path>) -> String {
 }
 
 fn greeting(data: &Path, addresses: &[String], etcd_address: &str, authority: Option<&Path>) -> String {
-    let (list, flag) = (addresses.join(","), client_flags(addresses, authority));
+    let list = addresses.join(",");
+    let flag = client_flags(addresses, authority);
     let scheme = if authority.is_some() { "https" } else { "http" };
     let etcdctl = match authority {
         Some(authority) => {

@@ -184,7 +184,8 @@ fn sector_of(contents: &Contents, sector: u64) -> Sector {
 }
 
 fn version<T: Copy>(versions: &[T], fate: Fate, torn: impl Fn(T, (T, u64)) -> T) -> T {
-    let (first, last) = (versions[0], versions[versions.len() - 1]);
+    let first = versions[0];
+    let last = versions[versions.len() - 1];
     match fate {
         Fate::Keep => last,
         Fate::Lose => first,

@@ -320,7 +320,8 @@ impl Disk for SimulatedDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (tidy(from), tidy(to));
+        let from = tidy(from);
+        let to = tidy(to);
         self.change(&from, Kind::Rename { to: &to }, |tree, _| tree.rename(&from, &to))
     }
 

@@ -158,8 +158,8 @@ impl Storm {
     /// Puts the name of a side there, as a key. The flag is set when that was acknowledged.
     fn keep_putting(&mut self, side: &'static str) -> Arc<AtomicBool> {
         let repeat = async move |application| {
-            let (mut connection, request) =
-                (Connection::new(&application, 0), pb::PutRequest { key: side.into(), ..Default::default() });
+            let mut connection = Connection::new(&application, 0);
+            let request = pb::PutRequest { key: side.into(), ..Default::default() };
             while !matches!(
                 timeout(ORDER_LIMIT, connection.client().await.call(PUT, &request)).await,
                 Ok(Ok(_))

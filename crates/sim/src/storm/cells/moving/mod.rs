@@ -44,7 +44,8 @@ impl Storm {
         storm.run_for(START_UP_MS);
         let has_rules = |it: &Replica| it.cell().is_some_and(|cell| cell.read(State::version) >= 6);
         storm.demand(CONVERGENCE_LIMIT_MS, "the cells did not start", |it| it.replicas.iter().all(has_rules));
-        let (addresses, totals) = (storm.addresses_of(ETCD), Keyspace::default().totals());
+        let addresses = storm.addresses_of(ETCD);
+        let totals = Keyspace::default().totals();
         let (_, follows) = storm.start_in(CELL, |application| follow(application, addresses, totals));
         storm.wait_for_clients(&[follows], "the cell did not follow");
         let early_disks = storm.replicas_of(ETCD).map(|it| it.disk.copy()).collect();
@@ -148,8 +149,8 @@ struct Operator {
 
 async fn switch_back_and_forth(application: Application, operator: Arc<Operator>) {
     let Operator { switches, pause_ms, is_patient } = &*operator;
-    let (mut connection, mut random) =
-        (Connection::new(&application, 0), StdRng::seed_from_u64(application.seed));
+    let mut connection = Connection::new(&application, 0);
+    let mut random = StdRng::seed_from_u64(application.seed);
     while !application.stopping.load(Relaxed) {
         // With this cost, short leases make the cell refuse the switch, and their grants wait.
         let bcrypt_cost = (!is_patient.load(Relaxed) && random.random_ratio(1, 4)).then_some(12);
@@ -180,8 +181,8 @@ async fn use_keyspace(application: Application, ttl: Option<Duration>) {
 
 /// A client that nobody has moved to the cell.
 async fn straggle(application: Application) {
-    let (mut connection, mut random) =
-        (Connection::new(&application, 0), StdRng::seed_from_u64(application.seed));
+    let mut connection = Connection::new(&application, 0);
+    let mut random = StdRng::seed_from_u64(application.seed);
     connection.may_meet_fence = true;
     let mut written = 0;
     while pause(&application, &mut random).await {

@@ -37,7 +37,8 @@ pub(super) async fn run(application: Application, cell: &'static str, record: Re
     let client = application.connect(Route::Any, &mut random).await;
     let region = Region { application, client, record };
     let [first, second, third] = LOCKS.map(|lock| region.contend(lock, random.random()));
-    let (tree, keys) = (region.write_tree(random.random()), region.write_keys(random.random()));
+    let tree = region.write_tree(random.random());
+    let keys = region.write_keys(random.random());
     tokio::join!(first, second, third, tree, keys, region.watch(cell));
 }
 
@@ -59,8 +60,8 @@ impl Region {
     }
 
     async fn write_keys(&self, seed: u64) {
-        let (mut random, mut connection) =
-            (StdRng::seed_from_u64(seed), Connection::new(&self.application, 0));
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut connection = Connection::new(&self.application, 0);
         while pause(&self.application, &mut random).await {
             let then = vec![Step::Put { key: FILE.into(), value: Some("1".into()), lease: 0 }];
             let begun = self.record.begin(Number::KeyRevision);
@@ -81,7 +82,8 @@ impl Region {
             if let Some(anomaly) = (lock == APP_LOCK).then(|| self.record.fence(held.sequencer())).flatten() {
                 return self.application.watch.report(anomaly);
             }
-            let (tenure, mut looks) = (self.record.acquire(lock), random.random_range(0..LOOKS));
+            let tenure = self.record.acquire(lock);
+            let mut looks = random.random_range(0..LOOKS);
             // During a disaster, the holder keeps the lock for as long as it trusts it.
             while held.status() == LockStatus::Held && looks > 0 {
                 if !self.record.is_latest(lock, tenure) {

@@ -260,15 +260,16 @@ impl Storm {
     /// Has the operator carry out a task in a cell, and waits for that.
     fn operate(&mut self, cell: &'static str, task: Task) {
         let name = if cell == EAST { WEST } else { EAST };
-        let (addresses, (done, mut is_done)) = (self.addresses_of(name), oneshot::channel());
+        let addresses = self.addresses_of(name);
+        let (done, mut is_done) = oneshot::channel();
         let (host, _) = self.start_in(cell, move |own| async move {
             let other = Application { addresses, ..own.clone() };
             drop(done.send(operator::carry_out(task, own, (name, other)).await));
         });
         let faults = std::mem::take(&mut self.regions.brief_faults);
         if !faults.is_empty() && self.random.random_ratio(2, 3) {
-            let (after_ms, which) =
-                (self.random.random_range(0..100), self.random.random_range(0..faults.len()));
+            let after_ms = self.random.random_range(0..100);
+            let which = self.random.random_range(0..faults.len());
             self.run_for(after_ms);
             self.strike(faults[which].as_ref());
         }

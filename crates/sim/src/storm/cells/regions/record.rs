@@ -63,7 +63,8 @@ impl Record {
 
     /// Returns an anomaly unless the value is above all that calls had returned before this one began.
     pub(super) fn end(&self, begun: Begun, value: u64) -> Option<String> {
-        let (Begun { number, highest, losses, is_checked }, mut told) = (begun, self.0.lock());
+        let Begun { number, highest, losses, is_checked } = begun;
+        let mut told = self.0.lock();
         if !is_checked || told.is_excused || (number == Number::Counter && losses != told.losses) {
             return None;
         }
