@@ -178,11 +178,13 @@ impl State {
         match (*tenure, source) {
             (Tenure::Mounted, Scope::Tree(top)) => self.cell_map.mount_at(top).is_none(),
             (Tenure::Promoted(revision) | Tenure::FailedOver(revision) | Tenure::Switched(revision), _) => {
-                let is_read_only_here = self.mirrors().any(|mirror| mirror.target.overlaps(source));
-                // East switches /jobs to west, and later takes it back. West may still declare the first switch, but east's record
-                // of the second has at least that revision.
+                // All of the data must be read-only. If only /jobs/config is a mirror here, the locks in the rest of /jobs are not safe.
+                let is_read_only_here = self.mirrors().any(|mirror| mirror.target.contains(source));
+                // A mirror that has ended here since shows that an operator has made the data writable on purpose, in whichever way.
+                // For example, east switches /jobs to west, and later takes it back. West may still declare the first switch, but
+                // east's record of the second has at least that revision.
                 let was_taken_back =
-                    self.current_ends().any(|end| end.target.overlaps(source) && end.revision >= revision);
+                    self.ended_records().any(|end| end.target.overlaps(source) && end.revision >= revision);
                 !is_read_only_here && !was_taken_back
             }
             (Tenure::Mirrored | Tenure::Mounted, _) => false,

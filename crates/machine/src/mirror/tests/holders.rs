@@ -337,3 +337,21 @@ fn a_lock_of_etcd_does_not_pass_to_its_waiter_before_the_declaration() {
         assert_eq!(pair.east.state.keyspace().store().get(b"k/a").is_none(), is_heard);
     }
 }
+
+/// Guarantee M-4.
+#[test]
+fn a_mirror_within_the_data_does_not_hide_its_fail_over() {
+    let mut pair = listed(tree("/s"), tree("/m"));
+    let mut north = cell(4);
+    north.run(write("/config/a", "1")).unwrap();
+    write_map(&mut pair.east, "self east 0\ncell west 2 w:1\ncell north 4 n:1\n");
+    let summary = north.state.mirror_summary(&Principal::superuser(), &tree("/config")).unwrap();
+    let add = Action::Add { cell: "north".into(), source: tree("/config"), summary, now_ms: 0 };
+    pair.east.run(MirrorCommand::new(77, tree("/s/config"), add).into()).unwrap();
+    declare(&mut pair);
+    assert!(can_lock(&mut pair.east, "/s/a"));
+
+    fail_over(&mut pair);
+    declare(&mut pair);
+    assert!(!can_lock(&mut pair.east, "/s/a"));
+}
