@@ -159,6 +159,9 @@ impl State {
             None => true,
             // West has told this before, and was not believed.
             Some(record) if record.is_rival => true,
+            // A restore stops west's mirror, which keeps the earlier history. Later this cell goes down, and west fails over.
+            // `disputes` looks only at the present history, so both cells would grant the locks.
+            Some(_) if matches!(holding.tenure, Tenure::FailedOver(_)) => true,
             // West was heard, but it may have reported late. In a chain of mirrors, it passes on the promotion of a third cell
             // only once it has learnt of it. Promotions and restores both move their numbers to the time of day, so the smaller
             // number came first.

@@ -355,3 +355,17 @@ fn a_mirror_within_the_data_does_not_hide_its_fail_over() {
     declare(&mut pair);
     assert!(!can_lock(&mut pair.east, "/s/a"));
 }
+
+/// Guarantee M-4.
+#[test]
+fn a_fail_over_counts_although_its_mirror_had_stopped_at_a_restore() {
+    let mut pair = listed(tree("/s"), tree("/m"));
+    let backup = pair.east.state.clone();
+    restore(&mut pair, &backup, "east");
+    declare(&mut pair);
+    assert!(lift(&mut pair, false));
+
+    pair.act(Action::TakeOver { now_ms: NOW_MS + 1_000, lock_delay_ms: None, end: End::FailOver }).unwrap();
+    declare(&mut pair);
+    assert_refused(&mut pair.east, write("/s/a", "2"), "read-only");
+}
