@@ -52,18 +52,18 @@ impl Holder {
     }
 }
 
-/// What the fail-overs in a declaration mean for this cell.
+/// The disputes that follow from a declaration.
 #[derive(Default)]
 pub(super) struct Disputes {
-    /// For the record of the holder: the digest of each fail-over, with its data while the dispute is open.
+    /// For the record of the holder: the digest of each holding, with its data while the dispute is open.
     pub(super) all: Vec<(u64, Option<Scope>)>,
     /// The data whose dispute begins now.
     pub(super) begun: Vec<Scope>,
-    /// Whether some fail-over is [unproven](Dispute::Unproven).
+    /// Whether some holding is [unproven](Dispute::Unproven).
     pub(super) is_unproven: bool,
 }
 
-/// How far the dispute about one fail-over has come.
+/// How far the dispute about one holding has come.
 enum Dispute {
     /// Both cells take the data for their own. This cell must end its locks there.
     Begins,
@@ -86,10 +86,7 @@ impl State {
         record: Option<&Holder>,
     ) -> Disputes {
         let mut disputes = Disputes::default();
-        // A fail-over from an earlier history is something that a restore has forgotten, which `holders.rs` handles.
-        let is_fail_over =
-            |it: &&Holding| matches!(it.tenure, Tenure::FailedOver(_)) && it.history == self.history.id;
-        for holding in holdings.iter().filter(is_fail_over) {
+        for holding in holdings.iter().filter(|holding| self.may_be_disputed(holding, record)) {
             let refused = match self.dispute_about(holding, principal, record) {
                 Dispute::Begins => {
                     disputes.begun.push(holding.source.clone());
@@ -108,18 +105,32 @@ impl State {
         disputes
     }
 
-    fn dispute_about(&self, fail_over: &Holding, principal: &Principal, record: Option<&Holder>) -> Dispute {
-        if !self.overlooks(fail_over) {
+    fn may_be_disputed(&self, holding: &Holding, record: Option<&Holder>) -> bool {
+        // A fail-over from an earlier history is something that a restore has forgotten, which `holders.rs` handles.
+        let is_fail_over =
+            matches!(holding.tenure, Tenure::FailedOver(_)) && holding.history == self.history.id;
+        // A fence stands in for forgotten keys that cannot become a mirror. But it lets clients renew their leases:
+        //
+        // 1. A restored cell that knows of no holder grants a lock of etcd in k/. A forgotten mount then raises its fence.
+        // 2. The holder declares that it has taken over k/. Without a dispute, the client here would keep its lock for ever.
+        let is_behind_fence = matches!(holding.source, Scope::Keys(_))
+            && self.is_fenced()
+            && self.has_forgotten(holding, record);
+        is_fail_over || is_behind_fence
+    }
+
+    fn dispute_about(&self, holding: &Holding, principal: &Principal, record: Option<&Holder>) -> Dispute {
+        if !self.overlooks(holding) {
             return Dispute::Settled;
         }
-        let digest = fail_over.digest();
+        let digest = holding.digest();
         match record.and_then(|record| record.disputes.iter().find(|(known, _)| *known == digest)) {
             Some((_, Some(scope))) => Dispute::GoesOn(scope.clone()),
-            // A fail-over begins only one dispute. The holder declares it for ever, and would otherwise end the locks again a
+            // A holding begins only one dispute. The holder declares it for ever, and would otherwise end the locks again a
             // second after the operator has overruled it.
             Some((_, None)) => Dispute::Settled,
-            None if self.may_claim(principal, fail_over) => Dispute::Begins,
-            None if self.has_any_of(&fail_over.source) => Dispute::Unproven,
+            None if self.may_claim(principal, holding) => Dispute::Begins,
+            None if self.has_any_of(&holding.source) => Dispute::Unproven,
             None => Dispute::Irrelevant,
         }
     }

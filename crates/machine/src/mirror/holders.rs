@@ -67,7 +67,7 @@ impl State {
         check_size(declaration)?;
         let before = self.holders().find(|(known, _)| known == cell).map(|(_, holder)| holder);
 
-        // Fail-overs are examined apart, because they also concern a source that has forgotten nothing.
+        // Disputes are examined apart, because a fail-over also concerns a source that has forgotten nothing.
         let Disputes { all: disputes, begun: disputed, mut is_unproven } =
             self.disputes(principal, holdings, before.as_ref());
         let mut yielded = Vec::new();
@@ -130,7 +130,7 @@ impl State {
     }
 
     /// Whether this cell takes the data for its own, because it has lost the part of its past in which the holder took it over.
-    fn has_forgotten(&self, holding: &Holding, record: Option<&Holder>) -> bool {
+    pub(super) fn has_forgotten(&self, holding: &Holding, record: Option<&Holder>) -> bool {
         if !self.overlooks(holding) {
             return false;
         }
@@ -282,7 +282,8 @@ impl State {
                 continue;
             }
             self.raise_fence();
-            // The fence refuses only new locks. Those that the cell has granted since its restore must end too.
+            // The fence refuses only new locks. Those that the cell has granted since its restore must end too. The locks of
+            // etcd end by a dispute, which the next declaration begins.
             if let Scope::Tree(top) = &source {
                 self.evict_holders(top, events);
             }

@@ -369,3 +369,26 @@ fn a_fail_over_counts_although_its_mirror_had_stopped_at_a_restore() {
     declare(&mut pair);
     assert_refused(&mut pair.east, write("/s/a", "2"), "read-only");
 }
+
+/// Guarantee M-3.
+#[test]
+fn a_fence_that_stands_for_forgotten_keys_ends_their_leases() {
+    let mut pair = pair(keys("k"), keys("k"));
+    let backup = pair.east.state.clone();
+    pair.act(take_over(None)).unwrap();
+    restore(&mut pair, &backup, "east");
+    for (id, key) in [(0xa, "k/a"), (0xb, "own/b")] {
+        call(&mut pair.east, Operation::Grant { id, ttl: 60 }).unwrap();
+        call(&mut pair.east, put(key, id)).unwrap();
+    }
+    // A forgotten mount would do that.
+    pair.east.state.raise_fence();
+
+    assert_eq!([declare(&mut pair), declare(&mut pair)], [true, false]);
+    let renewed = [0xa, 0xb].map(|id| call(&mut pair.east, Operation::Renew(id)));
+    assert_eq!(renewed, [Err(keyspace::Error::LeaseNotFound), Ok(())]);
+
+    assert!(lift(&mut pair, true));
+    declare(&mut pair);
+    assert_eq!(call(&mut pair.east, Operation::Renew(0xa)), Ok(()), "the operator has decided");
+}
