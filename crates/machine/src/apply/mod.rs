@@ -1,12 +1,20 @@
-//! Applies log entries to the state, each request exactly once (guarantee S-6).
+//! Applies log entries to the state. A request with a session's number or an idempotency key takes effect exactly once
+//! (guarantee S-6).
 //!
-//! [`apply`] is the only way in. Each request of the entry takes four steps:
+//! [`apply`] is the only way in. Each request of the entry advances the time, and then takes four steps:
 //!
-//! 1. **Admit** (`admission.rs`). A copy of an earlier request gets that request's answer, and ends here.
+//! 1. **Admit** (`admission.rs`). A copy of an earlier request gets that request's answer, and ends here. So does a request with
+//!    the wrong kind of sender, or whose answer could not be kept. These refusals are not kept.
 //! 2. **Check** the conditions of the request, and the [facts](Facts) that its command states.
 //! 3. **Execute** the command, by its [definition](crate::command::definition).
-//! 4. **Keep the answer** for later copies. That includes a refusal from step 2 or 3, because a retry must not succeed
-//!    after the client has been told that the request failed.
+//! 4. **Keep the answer** for later copies. That includes a refusal from step 2 or 3, because a delayed copy must not succeed
+//!    after the client has been told that the request failed. Only a refusal for lack of room is not kept: it asks for a retry.
+//!
+//! The calls of etcd's and Consul's clients have no session and no key. Their stores recognise copies and check rights by
+//! themselves, so these calls take only step 3.
+//!
+//! [`Request`] and [`Command`] are *released* types, which cannot change any more. Newer commands are stored behind a *tag*, and
+//! [`Op`] is either kind.
 //!
 //! Nothing here reads a clock: the time comes with the entry. `remedies`, `urgency` and `duration` tell a replica in advance
 //! which requests must not be refused, which can wait, and which take long.
@@ -78,6 +86,7 @@ pub fn apply(state: &mut State, entry: LogEntry, term: u64, changes: &mut Change
         let (identity, op) = match all_tagged.next_if(|(of, _)| *of == index) {
             None => request.into_op(),
             Some((_, op)) if state.rules.has_tagged_commands() => (request.identity, op),
+            // Replicas of older releases cannot even read such a request, so it must not so much as advance the time.
             Some(_) => {
                 responses.push(Err(Refusal::invalid(TAGGED_TOO_EARLY).into()));
                 continue;
@@ -110,8 +119,11 @@ impl State {
         let first_event = changes.events.len();
         self.advance_to(moment, &mut changes.events);
         let response = self.execute_once(identity, op, conditions, changes);
+        // Consul's catalog is stored in the tree, so changes there raise the indexes on which its queries wait.
         self.stamp_for_consul(&changes.events[first_event..]);
+        // The holders of a lock get one event for all who have begun to wait in this request.
         self.locks.merge_wanted(&mut changes.events);
+        // This and `in_stored_form` change nothing under the newest rules.
         self.rules.in_sent_form(response)
     }
 
@@ -162,9 +174,10 @@ impl State {
         receipt: &Receipt,
     ) -> Result<Token, Rejection> {
         let too_new = self.rules.refusal_of_newer(op, facts.since);
-        if let (Sender::ClientOf(_), Receipt::None, None) = (facts.sender, receipt, &too_new) {
-            // The client of a store gets its result from the store, and not as the response. The store must therefore also see
-            // a call whose token is revoked, in order to refuse it.
+        let is_for_store = matches!(facts.sender, Sender::ClientOf(_)) && matches!(receipt, Receipt::None);
+        if is_for_store && too_new.is_none() {
+            // The store makes all checks, and its client gets the result from it, and not as the response. The store must
+            // therefore also see a call whose token is revoked, in order to refuse it.
             let is_revoked = conditions.is_some_and(|it| self.check_token(it, &caller.principal).is_err());
             return Ok(if is_revoked { Token::Revoked } else { Token::Valid });
         }

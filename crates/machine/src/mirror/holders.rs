@@ -1,18 +1,26 @@
 //! Decides what a cell does when another one declares what it holds of its data (guarantees M-3, M-4).
 //!
-//! A cell is the *source* of the data that others mirror, and these are its *holders*. A holder can take the data over, by a
-//! switch or a promotion, and then grants its locks. A source that is restored from an earlier backup does not know that, and would
-//! grant the same locks. So each holder *declares* its [holdings](Holding) to the source every second.
+//! A cell is the *source* of the data that others mirror, and these are its *holders*. A holder can take the data over, and then
+//! grants its locks (docs/mirrors.md). It does so in one of three ways:
+//!
+//! - In a *switch*, the source first makes its own data a mirror.
+//! - In a *promotion*, the source goes on, and the copy becomes independent.
+//! - A *fail-over* is a promotion while the source does not answer. The source must give up its locks if it returns.
+//!
+//! A restore begins a new *history* of the source, which lacks all that happened after the backup. It could lack a take-over, and
+//! would grant the same locks. So each holder *declares* its [holdings](Holding) to the source every second.
 //!
 //! The replica that receives a declaration calls [`State::answer_declaration`]. That changes nothing. It compares each holding
 //! with what the source knows, and returns a command if there is news. The command, once it is in the log, has three effects:
 //!
-//! - It replaces the source's [record](Holder) of the holder. A restored cell is *fenced*, which means read-only, until the
-//!   records show that no holder has taken anything over (`holder_records.rs`).
+//! - It replaces the source's [record](Holder) of the holder. A restored cell that lists others is *fenced*, which means
+//!   read-only, until its leader has asked them. A record that shows a take-over keeps that fence up (`holder_records.rs`).
 //! - The source [gives up](State::give_up) the data whose loss it has forgotten.
 //! - The source ends its locks in data that has failed over (`contested_locks.rs`).
 //!
-//! In the histories below, `east` is this cell, and `west` is the holder.
+//! Declarations carry no order. If an old one arrives after a newer one, its record stands until the next declaration.
+//!
+//! In the examples below, `east` is this cell, and `west` is the holder.
 
 use super::command::{Action, MirrorCommand};
 use super::contested_locks::Disputes;
@@ -30,7 +38,7 @@ use crate::tree::event::Event;
 
 /// More than a cell can have of mirrors, ended mirrors and mounts together.
 const MAX_HOLDINGS: usize = 2048;
-/// For all their paths and prefixes, which a mere reader can have stored.
+/// For the paths and prefixes that they have in the source, which a mere reader can have stored.
 const MAX_HOLDING_BYTES: usize = 256 << 10;
 
 /// What one holding means for the source.
@@ -91,9 +99,11 @@ impl State {
             source: name.into(),
             principal: principal.clone(),
             standing: Standing::Heard(handled),
+            // A rival has data that is still writable here. The status warns of it, and an operator must choose a side.
             is_rival: is_unproven || disputes.iter().any(|(_, refused)| refused.is_some()),
             promoted_copies: self.promoted_copies(cell, holdings),
             shared: self.shared_among(principal, holdings),
+            // Only earlier releases have filled this in.
             mounted: Vec::new(),
             // After a restart of all replicas, locks wait until the holder is heard. An unproven claim must not end that wait:
             //
@@ -141,11 +151,11 @@ impl State {
             // 2. East is restored from the backup, in which /jobs is its own. Both cells would grant the locks in /jobs.
             Tenure::Mounted | Tenure::Switched(_) => return true,
             Tenure::Mirrored => return false,
-            // A promotion needs no consent. A source that has no record of it may just have gone on, as the manual allows.
+            // A promotion needs no consent. A source that has no record of it may just have gone on beside the copy.
             Tenure::Promoted(revision) | Tenure::FailedOver(revision) => revision,
         };
         if self.is_fenced() {
-            // The cell has served nobody since its restore. Clients have moved to west, so it must not begin now.
+            // The cell has lost its past, and is read-only already. Clients may have moved to west, so it must not resume unasked.
             return true;
         }
         if holding.history == self.history.id {
@@ -162,9 +172,10 @@ impl State {
             // A restore stops west's mirror, which keeps the earlier history. Later this cell goes down, and west fails over.
             // `disputes` looks only at the present history, so both cells would grant the locks.
             Some(_) if matches!(holding.tenure, Tenure::FailedOver(_)) => true,
-            // West was heard, but it may have reported late. In a chain of mirrors, it passes on the promotion of a third cell
-            // only once it has learnt of it. Promotions and restores both move their numbers to the time of day, so the smaller
-            // number came first.
+            // West was heard, or an operator has stopped waiting for it. Its news may still be late: in a chain of mirrors, it
+            // passes on the promotion of a third cell only once it has learnt of it. A promotion moves its revision to the time of
+            // day, and a restore does that to the generation with which new nodes begin. So the smaller number came first, as far
+            // as the two clocks agree. If they do not, a late promotion counts as one that was made beside the running source.
             Some(_) => promoted_at < self.tree.first_generation,
         }
     }
@@ -277,6 +288,7 @@ impl State {
                 continue;
             }
             let mirror = Mirror::new(id, source.clone(), cell.to_owned(), target, history);
+            // A mount belongs in the map, and not among the mirrors. Only an operator adds it again.
             let may_become_mirror = !was_fenced && tenure != Tenure::Mounted;
             if may_become_mirror && self.rejoin(mirror, events, effects).is_ok() {
                 continue;
