@@ -152,6 +152,7 @@ impl Context<'_> {
 }
 
 /// Applies a command, and gives its result the type that all commands share.
+#[inline]
 pub(crate) fn respond(command: impl Definition, context: Context<'_>) -> Response {
     command.apply(context).map(Into::into).map_err(Into::into)
 }

@@ -20,6 +20,8 @@ impl Definition for Call {
         }
     }
 
+    // A call is large, and would be copied once more.
+    #[inline]
     fn apply(
         self,
         Context { state, caller, is_token_revoked, effects, .. }: Context<'_>,

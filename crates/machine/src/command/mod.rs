@@ -192,8 +192,8 @@ impl Definition for Command {
     }
 
     fn apply(self, context: Context<'_>) -> Response {
-        // A transaction meters each of its operations, and an opening only its main part.
-        if matches!(self, Command::Txn(_) | Command::OpenNode(_)) {
+        // A transaction meters each of its operations, and an opening only its main part. The keyspace has no nodes.
+        if matches!(self, Command::Txn(_) | Command::OpenNode(_) | Command::Keyspace(_)) {
             return self.apply_variant(context);
         }
         check_work(context.state, self.creates_ancestors_of())?;
