@@ -171,6 +171,28 @@ fn restore(west: &Layout, old: Replica, backup: &Path, name: &str) -> Replica {
     replica
 }
 
+/// Guarantee M-3.
+#[test]
+fn a_mirror_within_data_that_was_taken_over_does_not_let_the_restored_cell_resume() {
+    let home = ProcessCell::start(1);
+    let (west, replica) = start_west(&home);
+    let in_west = commands_in(&west);
+    json(&in_west(&["cell", "add", "test", &home.layout.addresses()]));
+    json(&in_west(&["set", "-p", "/x/f", "old"]));
+    home.json(&["set", "-p", "/config/a", "1"]);
+    until_success(|| in_west(&["mirror", "add", "/ls/test/config", "/x/config"]));
+    let backup = home.folder.path().join("backup");
+    json(&in_west(&["snapshot", "save", backup.to_str().unwrap()]));
+    until_success(|| home.run(&["mirror", "add", "/ls/west/x"]));
+    until_success(|| home.run(&["get", "/x/f"]));
+    until_success(|| home.run(&["mirror", "promote", "/x"]));
+
+    let _replica = restore(&west, replica, &backup, "data");
+    until_success(|| in_west(&["mirror", "diff", "/x/config"]));
+    assert_fails(&in_west(&["cell", "resume"]), 1, &["--force"]);
+    assert!(!in_west(&["set", "/x/f", "split", "--timeout", "1s"]).status.success());
+}
+
 /// Guarantee I-5. A single file knows nothing of later switches.
 #[test]
 fn a_switch_that_a_restore_has_undone_is_learned_from_the_other_cell() {

@@ -56,12 +56,15 @@ impl Mirrored {
     }
 
     pub(super) fn overlaps(&self, other: &Self) -> bool {
-        let is_within = |path: &str, top: &str| {
-            format!("{path}/").starts_with(&format!("{}/", top.trim_end_matches('/')))
-        };
+        self.contains(other) || other.contains(self)
+    }
+
+    pub(super) fn contains(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Tree(one), Self::Tree(other)) => is_within(one, other) || is_within(other, one),
-            (Self::Keys(one), Self::Keys(other)) => one.starts_with(other) || other.starts_with(one),
+            (Self::Tree(top), Self::Tree(path)) => {
+                format!("{path}/").starts_with(&format!("{}/", top.trim_end_matches('/')))
+            }
+            (Self::Keys(prefix), Self::Keys(other)) => other.starts_with(prefix),
             _ => false,
         }
     }

@@ -47,9 +47,13 @@ impl Client {
             silent.push((cell, Error::NotFound { message }));
         }
         let Some(own_ended) = own.ended else { return Ok((undone, silent)) };
-        let mirrors = own.mirrors.into_iter().map(|mirror| (mirror.target, u64::MAX));
-        let known = mirrors.chain(own_ended.mirrors.into_iter().map(|ended| (ended.target, ended.revision)));
-        let known: Vec<_> = known.map(|(target, revision)| (Mirrored::from_wire(target), revision)).collect();
+        let mirrors = Vec::from_iter(own.mirrors.into_iter().map(|mirror| {
+            let source = mirror.source.unwrap_or_default();
+            (Mirrored::from_wire(mirror.target), source.cell, Mirrored::from_wire(source.scope))
+        }));
+        let ends = Vec::from_iter(
+            own_ended.mirrors.into_iter().map(|end| (Mirrored::from_wire(end.target), end.revision)),
+        );
         for (cell, answer) in map.cells.into_iter().map(|cell| cell.name).zip(answers) {
             let ended = answer.map(|list| list.ended).unwrap_or_else(|error| {
                 silent.push((cell.clone(), error));
@@ -63,7 +67,15 @@ impl Client {
                     continue;
                 };
                 let here = Mirrored::from_wire(here.scope);
-                if known.iter().any(|(scope, since)| scope.overlaps(&here) && *since >= revision) {
+                let there = Mirrored::from_wire(target);
+                // A mirror of a part shows that this cell knows of the take-over only if it follows the data that was taken over.
+                let is_mirrored = mirrors.iter().any(|(copy, source_cell, original)| {
+                    copy.contains(&here)
+                        || (copy.overlaps(&here) && *source_cell == cell && original.overlaps(&there))
+                });
+                let was_taken_back =
+                    ends.iter().any(|(scope, since)| scope.overlaps(&here) && *since >= revision);
+                if is_mirrored || was_taken_back {
                     continue;
                 }
                 if gone && own.fenced {
@@ -72,11 +84,7 @@ impl Client {
                 }
                 // An empty prefix may just have no keys at the moment.
                 if !gone || matches!(here, Mirrored::Keys(_)) {
-                    undone.push(UndoneSwitch {
-                        target: here,
-                        cell: cell.clone(),
-                        source: Mirrored::from_wire(target),
-                    });
+                    undone.push(UndoneSwitch { target: here, cell: cell.clone(), source: there });
                 }
             }
         }
