@@ -72,7 +72,7 @@ impl Folder {
         self.list(within, |entry| entry.file_name().into_string().ok()).await
     }
 
-    /// The same names, each with the size of its file.
+    /// The name and the size of each file in the folder, or in a folder within it.
     pub(crate) async fn sizes(&self, within: &str) -> io::Result<Vec<(String, u64)>> {
         self.list(within, |entry| Some((entry.file_name().into_string().ok()?, entry.metadata().ok()?.len())))
             .await

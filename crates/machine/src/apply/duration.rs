@@ -12,7 +12,7 @@ impl State {
             || self.keyspace.may_take_long(keyspace_calls(&batch.requests), batch.time_ms.max(self.time_ms))
     }
 
-    /// Whether applying an entry may take long, which may have tagged commands.
+    /// Whether applying an entry may take long, counting its tagged commands too.
     #[doc(hidden)]
     pub fn entry_may_take_long(&self, entry: &LogEntry) -> bool {
         let of_consul = entry.tagged.iter().filter_map(|(_, op)| match op {

@@ -86,7 +86,7 @@ pub fn apply(state: &mut State, entry: LogEntry, term: u64, changes: &mut Change
         let (identity, op) = match all_tagged.next_if(|(of, _)| *of == index) {
             None => request.into_op(),
             Some((_, op)) if state.rules.has_tagged_commands() => (request.identity, op),
-            // Replicas of older releases cannot even read such a request, so it must not so much as advance the time.
+            // The cell version has no tagged commands yet. The request has no effect, and does not advance the time.
             Some(_) => {
                 responses.push(Err(Refusal::invalid(TAGGED_TOO_EARLY).into()));
                 continue;
@@ -123,7 +123,7 @@ impl State {
         self.stamp_for_consul(&changes.events[first_event..]);
         // The holders of a lock get one event for all who have begun to wait in this request.
         self.locks.merge_wanted(&mut changes.events);
-        // This and `in_stored_form` change nothing under the newest rules.
+        // `in_sent_form` and `in_stored_form` change nothing under the newest rules.
         self.rules.in_sent_form(response)
     }
 
@@ -141,7 +141,7 @@ impl State {
         self.clear_orphaned_delays();
     }
 
-    /// The four steps.
+    /// Admits, checks and executes a request, and keeps its answer.
     fn execute_once(
         &mut self,
         identity: Identity,

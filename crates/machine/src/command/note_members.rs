@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn late_and_repeated_notes_change_nothing_and_a_snapshot_keeps_the_rest() {
-        let (mut state, mut bytes) = (Cell::newest().state, Vec::new());
+        let mut state = Cell::newest().state;
+        let mut bytes = Vec::new();
         state.spares.push_back((4, Standby::Replacing { old: 3 }));
         let replaced = NoteMembers::Replaced(Replacement { old: 3, new: 4, unix_ms: 1 });
         let folders = [9, 5].map(|id| NoteMembers::Folders(vec![(1, id)]));

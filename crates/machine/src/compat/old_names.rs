@@ -26,12 +26,12 @@ impl<'a> Verdicts<'a> {
         Verdicts { state }
     }
 
-    /// The same as [`State::may`].
+    /// Whether these ACL names give a principal a right. [`State::may`] replaces this.
     pub fn may(&mut self, principal: &Principal, acl: &AclNames, right: Right) -> bool {
         self.state.may(principal, acl, right)
     }
 
-    /// The same as [`Permissions::read`](crate::Permissions::read).
+    /// Refuses a principal that may not read a node. [`Permissions::read`](crate::Permissions::read) replaces this.
     pub fn permit_reading(&mut self, principal: &Principal, path: &Path) -> Result<(), Refusal> {
         self.state.permissions(principal).read(path).map(drop)
     }

@@ -35,7 +35,7 @@ pub(super) fn kind_name(stat: &Stat) -> &'static str {
     }
 }
 
-/// The same marks as in `ls -F`.
+/// The mark after the name of a node in a listing, which shows its kind as `ls -F` does.
 pub(super) fn kind_mark(stat: &Stat) -> &'static str {
     match stat.kind {
         bramah_client::Kind::Directory => "/",

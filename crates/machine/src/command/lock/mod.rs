@@ -224,7 +224,7 @@ impl State {
         }
     }
 
-    /// The same as [`State::place_of`], with the embargo for which the handle waits (guarantee L-10).
+    /// Whether a handle holds its lock or waits, and the embargo for which it waits (guarantee L-10).
     fn explained_place(&self, who: crate::sessions::lock::HandleKey, handle: &Handle) -> Reply {
         match (self.place_of(who), self.notice_for(handle)) {
             (Answer::LockWaiting { waiters }, Some(notice)) => Reply::Withheld { waiters, notice },

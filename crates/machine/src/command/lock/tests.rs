@@ -251,7 +251,8 @@ fn an_entry_tells_once_that_a_lock_is_wanted() {
 #[test]
 fn an_ephemeral_lock_is_kept_for_the_lock_delay() {
     let mut cell = Cell::new();
-    let (a, b) = (cell.open_session(), cell.open_session());
+    let a = cell.open_session();
+    let b = cell.open_session();
     let ephemeral = |kind| Some(crate::command::Creation { kind, ephemeral: true, ..file() });
     let directory = opened(cell.by(a, open_node("/d", ephemeral(crate::results::stat::NodeKind::Directory))));
     let open = |text, session, cell: &mut Cell| {
@@ -360,7 +361,8 @@ fn a_queue_is_bounded() {
     let instance = cell.state.handle(a, ha).unwrap().instance;
     let mut lock = crate::sessions::lock::Lock::clone(&cell.state.locks.table[&instance]);
     let others = (0..MAX_WAITERS as u64 - 1).map(|number| {
-        let (session, handle) = (SessionId(1_000 + number), HandleId(1_000 + number));
+        let session = SessionId(1_000 + number);
+        let handle = HandleId(1_000 + number);
         (1_000 + number, crate::sessions::lock::Waiter { session, handle, shared: false, since_ms: 0 })
     });
     lock.waiters.extend(others);

@@ -155,7 +155,7 @@ impl Definition for Move {
                 link.reached = reached;
                 link.trouble = cause(trouble);
             }
-            // The first difference stays. A later comparison may cover other keys, and must not allow a switch.
+            // The first difference stays, so that no later comparison can allow a switch.
             MoveStep::Compared { .. } if link.difference.is_some() => {}
             MoveStep::Compared { revision, difference } => match cause(difference) {
                 None => link.compared = revision,
