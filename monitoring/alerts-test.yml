@@ -56,6 +56,12 @@ tests:
         values: '1000+0x60'
       - series: 'bramah_watch_gaps_total{job="bramah", instance="a"}'
         values: '0+1x60'
+      - series: 'bramah_quotas_nearly_full{job="bramah", instance="a"}'
+        values: '1+0x60'
+      - series: 'bramah_client_credential_expiry_timestamp_seconds{job="bramah", instance="a"}'
+        values: '86400+0x60'
+      - series: 'bramah_warnings{job="bramah", instance="a", about="token_key"}'
+        values: '1+0x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="certificate"}'
         values: '1+0x60'
       - series: 'bramah_warnings{job="bramah", instance="a", about="backup"}'
@@ -117,6 +123,12 @@ tests:
           - labels: '{alertname="BramahManyConnections"}'
             value: 1
           - labels: '{alertname="BramahWatchesMissEvents"}'
+            value: 1
+          - labels: '{alertname="BramahQuotaNearlyFull"}'
+            value: 1
+          - labels: '{alertname="BramahClientCredentialExpires"}'
+            value: 1
+          - labels: '{alertname="BramahTokenKeyProblem"}'
             value: 1
           - labels: '{alertname="BramahCertificateExpires"}'
             value: 1

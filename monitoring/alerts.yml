@@ -143,6 +143,33 @@ groups:
           summary: "Clients of {{ $labels.instance }} read their events too slowly, and missed some"
           runbook: docs/monitoring.md#bramahwatchesmissevents
 
+      - alert: BramahQuotaNearlyFull
+        expr: bramah_quotas_nearly_full > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} of the quotas at {{ $labels.instance }} are full or nearly so"
+          runbook: docs/monitoring.md#bramahquotanearlyfull
+
+      - alert: BramahClientCredentialExpires
+        expr: bramah_client_credential_expiry_timestamp_seconds - time() < 30 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A client of {{ $labels.instance }} uses a token or certificate that expires soon"
+          runbook: docs/monitoring.md#bramahclientcredentialexpires
+
+      - alert: BramahTokenKeyProblem
+        expr: bramah_warnings{about="token_key"} > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has no token key, or cannot read the file of one"
+          runbook: docs/monitoring.md#bramahtokenkeyproblem
+
       - alert: BramahCertificateExpires
         expr: bramah_warnings{about="certificate"} > 0
         for: 5m

@@ -89,7 +89,7 @@ impl Upstream {
                 ANSWER_LIMIT + wait.unwrap_or_default()
             };
             let tried = Instant::now();
-            let Problem { kind, text } = match self.try_once(&request, wait, limit).await {
+            let Problem { kind, text, .. } = match self.try_once(&request, wait, limit).await {
                 Err(problem) if matches!(problem.kind, Kind::Unavailable { .. }) => problem,
                 result => return result,
             };

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 pub use bramah_client::with_causes;
 use bramah_client::{Code, Error as ClientError};
+pub(crate) use bramah_server::internal::shell_word;
 use serde_json::{Value, json};
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
@@ -161,16 +162,6 @@ fn next_step(error: &ClientError) -> Option<&'static str> {
 pub fn put_counter(answer: &mut Value, key: &str, value: i64) {
     answer[key] = json!(value);
     answer[format!("{key}_text")] = json!(value.to_string());
-}
-
-/// A text as one word of a shell command.
-pub(crate) fn shell_word(text: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:@=,".contains(letter);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
 }
 
 /// Writes results.

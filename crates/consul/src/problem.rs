@@ -15,6 +15,22 @@ pub type Result<T> = std::result::Result<T, Problem>;
 pub struct Problem {
     pub kind: Kind,
     pub text: String,
+    /// With [`Kind::Denied`] at a replica: what the caller has asked for.
+    pub denied: Option<Box<Denied>>,
+}
+
+/// Something that a caller may not read or write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Denied {
+    pub subject: Subject,
+    pub writes: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Subject {
+    Key(String),
+    /// A file of the catalog, by its path.
+    File(String),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +54,7 @@ pub enum Kind {
 
 impl Kind {
     pub fn because(self, text: impl Display) -> Problem {
-        Problem { kind: self, text: text.to_string() }
+        Problem { kind: self, text: text.to_string(), denied: None }
     }
 }
 

@@ -31,6 +31,8 @@ impl Status {
         Status::of(Code::InvalidArgument, "etcdserver: permission not given");
     pub const AUTH_FAILED: Status =
         Status::of(Code::InvalidArgument, "etcdserver: authentication failed, invalid user ID or password");
+    pub const NO_PASSWORD: Status =
+        Status::of(Code::Unknown, "auth: authentication failed, password was given for no password user");
     pub const AUTH_NOT_ENABLED: Status =
         Status::of(Code::FailedPrecondition, "etcdserver: authentication is not enabled");
     pub const NO_LEADER: Status = Status::of(Code::Unavailable, "etcdserver: no leader");

@@ -32,7 +32,9 @@ pub use crate::results::notice::{Cause, Embargo, Notice};
 pub use crate::results::rejection::Rejection;
 pub use crate::results::reply::{MirrorEnd, Opened, Renewal, Reply};
 pub use crate::results::response::Response;
-pub use crate::rules::{ACCESS_VERSION, EMBARGO_VERSION, FLEET_VERSION, LAPSE_VERSION, SHARING_VERSION};
+pub use crate::rules::{
+    ACCESS_VERSION, EMBARGO_VERSION, FLEET_VERSION, GROUPS_VERSION, LAPSE_VERSION, SHARING_VERSION,
+};
 pub use crate::sessions::open_option::OpenOption;
 pub use crate::sessions::session::Lapse;
 pub use crate::state::counts::has_moved;
@@ -62,9 +64,15 @@ pub mod consul {
 /// Who may do what in the three stores.
 pub mod access {
     pub use crate::encoding::conditions::is_superseded;
+    pub use crate::names::principal::{ADMINS, EVERYBODY, READERS};
     pub use crate::names::store::Store;
-    pub use crate::permissions::audit::{Entitlement, entitlements, may_learn};
-    pub use crate::permissions::closed_cell::{ADMINS, AGENT, AGENTS, DISCOVERY, closing, is_blank};
-    pub use crate::permissions::gaps::{are_nodes_shared, is_open_to_anonymous, is_shut};
+    pub use crate::permissions::audit::{
+        Entitlement, describe_keys, entitlements, manages_cell, may_learn, may_learn_own,
+    };
+    pub use crate::permissions::closed_cell::{AGENT, AGENTS, DISCOVERY, closing, is_blank};
+    pub use crate::permissions::gaps::{are_nodes_shared, is_open_to_anonymous, is_shut, overlong_acls};
+    pub use crate::permissions::groups::{ADMINS_AND_READERS, SECRET_DIRECTORIES, members, uses_groups};
     pub use crate::tree::acl_files::{generation_line, token_generation};
+    pub use crate::tree::acl_includes::{MAX_INCLUDE_DEPTH, MAX_INCLUDED};
+    pub use crate::tree::acl_text::AclLine;
 }

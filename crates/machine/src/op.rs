@@ -96,5 +96,6 @@ commands! {
         Consul(crate::consul::Call),
         SetPrefixQuota(crate::command::prefix_quota::SetPrefixQuota),
         RemoveUnusedService(crate::command::RemoveUnusedService),
+        EnableGroups(crate::command::EnableGroups),
     }
 }

@@ -8,7 +8,7 @@
 /// The oldest version of the rules that this binary supports, with which every cell begins.
 pub const OLDEST_VERSION: u32 = 1;
 /// The newest version of the rules that this binary supports.
-pub const NEWEST_VERSION: u32 = 8;
+pub const NEWEST_VERSION: u32 = 9;
 
 /// The rules of one cell version. They have no order, so that code must ask for a rule by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,6 +133,10 @@ rules! {
         /// The parsed catalog counts towards the capacity.
         counts_catalog,
     }
+    9 => {
+        /// A refusal for lack of a right names the path that was asked for, and not a directory above it.
+        refuses_asked_paths,
+    }
 }
 
 impl Rules {
@@ -177,3 +181,5 @@ pub const ACCESS_VERSION: u32 = 8;
 pub const SHARING_VERSION: u32 = 8;
 /// From this version on, Consul's nodes and wide lists have indexes of their own.
 pub const FLEET_VERSION: u32 = 8;
+/// From this version on, a cell can have groups of principals.
+pub const GROUPS_VERSION: u32 = 9;

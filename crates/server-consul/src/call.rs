@@ -59,7 +59,7 @@ impl Call {
         if self.may(|rights| rights.may(key, Right::Write)).await? {
             Ok(())
         } else {
-            Err(denied_key("write", key))
+            Err(denied_key(Right::Write, key))
         }
     }
 

@@ -95,6 +95,7 @@ async fn answer(door: ConsulFront, request: Request<Body>, connection: Connectio
             charge.grow_request(REQUEST_COPIES * bytes).map_err(failures::of_cell)
         })
         .await?;
+        let principal = identity.principal.clone();
         let caller = Caller { identity, address: Some(connection.remote) };
         let registers = matches!(handler, api::Handler::Put(RequestKind::Write, _));
         let voucher = (registers && agent.is_some()).then(|| voucher(&door, &head, &connection)).flatten();
@@ -109,7 +110,10 @@ async fn answer(door: ConsulFront, request: Request<Body>, connection: Connectio
             filter: Filter::default(),
             memory: connection.memory.clone(),
         };
-        handler.answer(&head.method, call)?.await
+        handler
+            .answer(&head.method, call)?
+            .await
+            .map_err(|problem| failures::explained(front, &principal, problem))
     };
     let answered = answering.await;
     let outcome = match answered.as_ref().map_err(|problem| problem.kind) {

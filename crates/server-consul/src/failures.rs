@@ -1,9 +1,11 @@
 //! Turns the errors of the cell into those of Consul's API.
 
 use bramah_cell::Outage;
-use bramah_consul::problem::{Kind, Problem, denied, unavailable};
-use bramah_machine::Path;
+use bramah_consul::problem::{Denied, Kind, Problem, Subject, denied, unavailable};
 use bramah_machine::internal::consul::{Error, MAX_KEY_BYTES, MAX_SESSIONS};
+use bramah_machine::{Path, Principal, Right};
+use bramah_server_front::calls::Front;
+use bramah_server_front::denial::Denial;
 use bramah_server_front::translate::refused_for;
 use bramah_wire::v1::Failure;
 use bramah_wire::v1::failure::Code;
@@ -22,12 +24,31 @@ pub(crate) fn of_cell(failure: impl Into<Failure>) -> Problem {
     }
 }
 
-pub(crate) fn denied_key(verb: &str, key: &str) -> Problem {
-    denied(format_args!("{verb} the key {key:?}, which has the ACLs of the nearest directory in /consul"))
+pub(crate) fn denied_key(right: Right, key: &str) -> Problem {
+    let asked = Denied { subject: Subject::Key(key.to_owned()), writes: right != Right::Read };
+    let problem = denied(format_args!(
+        "{right} the key {key:?}, which has the ACLs of the nearest directory in /consul"
+    ));
+    Problem { denied: Some(Box::new(asked)), ..problem }
 }
 
 pub(crate) fn denied_file(path: &Path) -> Problem {
-    denied(format_args!("write {path}"))
+    let asked = Denied { subject: Subject::File(path.to_string()), writes: true };
+    Problem { denied: Some(Box::new(asked)), ..denied(format_args!("write {path}")) }
+}
+
+/// Notes a denial that is about to be sent, and adds what would help. Consul's part of the text stays in front.
+pub(crate) fn explained(front: &Front, caller: &Principal, mut problem: Problem) -> Problem {
+    if let Some(asked) = problem.denied.take() {
+        let right = if asked.writes { Right::Write } else { Right::Read };
+        let denial = match &asked.subject {
+            Subject::Key(key) => Denial::of_consul_key(key, right),
+            Subject::File(path) => Denial::of_node(path, right),
+        };
+        front.refusals.note(caller.name(), &denial);
+        problem.text = format!("{}; {}", problem.text, denial.remedy(caller.name()));
+    }
+    problem
 }
 
 pub(crate) fn of_outage(outage: Outage) -> Problem {

@@ -16,6 +16,7 @@ use bramah_machine::keyspace::{
 };
 use bramah_server_front::admission::Pool;
 use bramah_server_front::calls::Front;
+use bramah_server_front::denial::Denial;
 use bramah_server_front::dialer::Dialer;
 use bramah_server_front::etcd::{CALL_LIMIT, long};
 use bramah_server_front::identity::etcd_tokens::EtcdTokens;
@@ -298,6 +299,12 @@ impl Handler {
             (None, true) if error == Error::PermissionDenied => failures::NO_LONGER_DENIED,
             (None, _) => error.into(),
         }
+    }
+
+    /// Logs what the caller lacks, and remembers it for `bramah acl audit`.
+    pub(crate) fn note(&self, denial: &Denial) {
+        let name = self.caller.user().unwrap_or(self.caller.identity.principal.name());
+        self.etcd.front.refusals.note(name, denial);
     }
 
     /// Whether neither another cell nor a missing permission keeps the caller from an operation.

@@ -20,6 +20,7 @@ pub mod audit;
 mod transport;
 pub mod dns_directory;
 pub mod pinned;
+pub mod denial;
 pub mod translate;
 pub mod members;
 pub mod reports;

@@ -86,7 +86,9 @@ impl Bramah for Service {
                         .and_then(|text| text.to_str().ok())
                         .unwrap_or_default(),
                 };
-                self.front.execute(sender, call).await
+                let outcome = self.front.execute(sender, call).await;
+                self.front.note_outcome(&identity.principal, &outcome);
+                outcome
             }
             Err(failure) => translate::failed(failure),
         };
@@ -94,8 +96,9 @@ impl Bramah for Service {
     }
 
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusReply>, Status> {
-        refuse_strangers(&self.front, &request)?;
+        let caller = refuse_strangers(&self.front, &request)?;
         let mut reply = self.front.status().await;
+        reply.notices.extend(self.front.notices_for(&caller));
         if request.into_inner().digest {
             let cell = self.front.cell.clone();
             let digest = self.digests.compute(async move { cell.digest().await }).await?;
@@ -113,7 +116,8 @@ impl Bramah for Service {
         refuse_strangers(&self.front, &request)?;
         let failure = match self.caller(&request, RequestKind::Administration).await {
             Ok((identity, sender)) => {
-                self.front.change_members(&identity, sender, request.into_inner()).await.err()
+                let changed = self.front.change_members(&identity, sender, request.into_inner()).await;
+                changed.inspect_err(|failure| self.front.note_failure(&identity.principal, failure)).err()
             }
             Err(failure) => Some(failure),
         };

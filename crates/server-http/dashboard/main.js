@@ -19,6 +19,7 @@ import { Keyspace } from "./keyspace/view.js";
 import { Cells } from "./lists/cells.js";
 import { Hosts } from "./lists/hosts.js";
 import { Locks } from "./lists/locks.js";
+import { Rights } from "./lists/rights.js";
 import { Routes } from "./lists/routes.js";
 import { Services } from "./lists/services.js";
 import { Sessions } from "./lists/sessions.js";
@@ -35,6 +36,7 @@ const VIEWS = [
   { name: "keys", title: "Keys", View: Keyspace },
   { name: "consul", title: "Consul", View: Consul },
   { name: "usage", title: "Usage", View: Usage },
+  { name: "rights", title: "Rights", View: Rights },
   { name: "cells", title: "Cells", View: Cells },
 ];
 /** These have no tab of their own. */

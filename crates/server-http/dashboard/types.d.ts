@@ -250,6 +250,26 @@ export interface Withheld {
   message: string;
 }
 
+export interface Entitlement {
+  store: string;
+  part: string;
+  read: boolean;
+  write: boolean;
+  administer: boolean;
+}
+
+export interface Privilege {
+  kind: string;
+  name: string;
+  read_only: boolean;
+}
+
+export interface Holder {
+  name: string;
+  privileges: Privilege[];
+  other: string[];
+}
+
 /** What a GET of each route below /v1/ returns. */
 export interface Answers {
   history: { samples: Sample[] };
@@ -286,6 +306,13 @@ export interface Answers {
   "stores/locks": Page<LockSummary>;
   "stores/sessions": Page<SessionSummary>;
   "stores/usage": { total: Part; parts: Part[]; partial: boolean };
+  "stores/quotas": Page<Part>;
+  principals: { principals: Holder[]; public: Privilege[]; partial: boolean };
+  rights: {
+    principal: string;
+    rights: Entitlement[];
+    refusals: { store: string; part: string; right: string; remedy: string; calls: number; time_ms: number }[];
+  };
   callers: {
     callers: { principal: string; address: string; protocol: string; kind: string; calls: number }[];
     missing_replicas: number[];

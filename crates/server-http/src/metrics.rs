@@ -60,6 +60,7 @@ impl Metrics {
             now_ms: front.sources.clock.now_ms(),
             memory: &front.admission.memory,
             certificate_ends: &front.sources.warnings.certificate_ends(),
+            credential_ends: &front.sources.warnings.credentials.ends(front.sources.clock.now_ms() / 1_000),
         };
         respond(StatusCode::OK, MetricsText::CONTENT_TYPE, self.newest.get(|| write(&sources)))
     }

@@ -88,6 +88,10 @@ impl Problem {
         self.failure.reason() == Reason::WrongCell && !self.failure.may_have_been_done
     }
 
+    pub(crate) fn failure(&self) -> &v1::Failure {
+        &self.failure
+    }
+
     pub(crate) fn code(&self) -> Code {
         self.failure.code()
     }

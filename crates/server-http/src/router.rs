@@ -183,6 +183,7 @@ async fn call(
         refuse_unsupported_conditions(route, &head.headers)?;
     }
     let timeout = TIMEOUT.read(&head.headers, number)?.filter(|milliseconds| *milliseconds > 0);
+    let caller = identity.principal.clone();
     let call = Call {
         context: Arc::clone(context),
         head: Arc::clone(head),
@@ -196,10 +197,10 @@ async fn call(
     let body = body::read(&head.headers, body, route.max_body_bytes, &mut memory).await?;
     turn.charge(body.len() as u64);
     let response = match call.arrival.has_other_cells || call.path.starts_with(THROUGH_MOUNT) {
-        true => Box::pin(redirect::or_handle(route, call, body)).await?,
-        false => (route.handler)(call, body)?.await?,
+        true => Box::pin(redirect::or_handle(route, call, body)).await,
+        false => (route.handler)(call, body)?.await,
     };
-    Ok(charged(response, &turn))
+    Ok(charged(response.inspect_err(|problem| front.note_failure(&caller, problem.failure()))?, &turn))
 }
 
 /// etcd's gateway has only POST, so every call counts as a change.

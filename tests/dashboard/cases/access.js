@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -59,6 +60,44 @@ test("a replica that requires an identity asks a visitor to sign in, and reports
   await page.getByLabel("Token").fill(await strict.run("token", "create", "alice", "--key-file", "cell.key"));
   await answer(page, "Sign in");
   await sees(page, ".problems", /disagree on require_identity/);
+});
+
+test("an administrator sees all principals and a full quota, and a team member finds the team's data", async (t) => {
+  const closed = new Cell();
+  t.after(() => closed.stop());
+  await closed.start();
+  const tokenOf = (/** @type {string} */ name) => closed.run("token", "create", name, "--key-file", "cell.key");
+  await writeFile(join(closed.folder, "admin.token"), await tokenOf("admin"));
+  const admin = (/** @type {string} */ words) => closed.run("--token-file", "admin.token", ...words.split(" "));
+  await eventually(async () => assert.equal(JSON.parse(await admin("--json acl init --admin admin --close")).warnings.length, 0));
+  await admin("acl grant shop --no-token --directory /apps/shop --keys /shop/");
+  await admin("set /apps/shop/colour blue");
+  await admin("quota set /apps/shop --entries 1");
+
+  const page = await open(t, "#/rights", { origin: closed.origin() });
+  /** @param {string} name */
+  async function signIn(name) {
+    await button(page, "Sign in").click();
+    await page.getByLabel("Token").fill(await tokenOf(name));
+    await answer(page, "Sign in");
+  }
+  await signIn("admin");
+  await sees(page, ".principals", /admin administrator.*shop \/shop\/\* in etcd's keys \/apps\/shop in the tree/);
+  await page.goto("/#/usage");
+  await sees(page, "main", /\/apps\/shop\/.*1 entry: full/);
+  await page.goto("/#/");
+  await sees(page, ".problems", "The quota of the directory /apps/shop is full");
+
+  await button(page, "Sign out").click();
+  await answer(page, "Sign out");
+  await sees(page, ".problems", "1 quota is full or nearly so");
+  await signIn("shop");
+  await page.goto("/#/files");
+  await sees(page, "article", "shop may not read /");
+  await page.locator(".own-data").getByRole("link", { name: "/apps/shop" }).click();
+  await sees(page, "article", "colour");
+  await page.goto("/#/rights");
+  await sees(page, "main", /The rights of shop.*\/shop\/\* etcd's keys read, write.*Your latest refusals/);
 });
 
 test("a certificate signs its user in", async (t) => {

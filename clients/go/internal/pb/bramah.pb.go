@@ -511,6 +511,58 @@ func (Failure_Reason) EnumDescriptor() ([]byte, []int) {
 	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{75, 1}
 }
 
+type Failure_Right int32
+
+const (
+	Failure_RIGHT_UNSPECIFIED Failure_Right = 0
+	Failure_READ              Failure_Right = 1
+	Failure_WRITE             Failure_Right = 2
+	Failure_CHANGE_ACL        Failure_Right = 3
+)
+
+// Enum value maps for Failure_Right.
+var (
+	Failure_Right_name = map[int32]string{
+		0: "RIGHT_UNSPECIFIED",
+		1: "READ",
+		2: "WRITE",
+		3: "CHANGE_ACL",
+	}
+	Failure_Right_value = map[string]int32{
+		"RIGHT_UNSPECIFIED": 0,
+		"READ":              1,
+		"WRITE":             2,
+		"CHANGE_ACL":        3,
+	}
+)
+
+func (x Failure_Right) Enum() *Failure_Right {
+	p := new(Failure_Right)
+	*p = x
+	return p
+}
+
+func (x Failure_Right) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Failure_Right) Descriptor() protoreflect.EnumDescriptor {
+	return file_bramah_v1_bramah_proto_enumTypes[7].Descriptor()
+}
+
+func (Failure_Right) Type() protoreflect.EnumType {
+	return &file_bramah_v1_bramah_proto_enumTypes[7]
+}
+
+func (x Failure_Right) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Failure_Right.Descriptor instead.
+func (Failure_Right) EnumDescriptor() ([]byte, []int) {
+	return file_bramah_v1_bramah_proto_rawDescGZIP(), []int{75, 2}
+}
+
 type SessionRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Open          *OpenSession           `protobuf:"bytes,1,opt,name=open,proto3" json:"open,omitempty"`
@@ -6425,6 +6477,8 @@ type Failure struct {
 	RetryAfterMs      uint32                 `protobuf:"varint,6,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
 	Part              *uint32                `protobuf:"varint,7,opt,name=part,proto3,oneof" json:"part,omitempty"`
 	Reason            Failure_Reason         `protobuf:"varint,8,opt,name=reason,proto3,enum=bramah.v1.Failure_Reason" json:"reason,omitempty"`
+	DeniedPath        string                 `protobuf:"bytes,9,opt,name=denied_path,json=deniedPath,proto3" json:"denied_path,omitempty"`
+	DeniedRight       Failure_Right          `protobuf:"varint,10,opt,name=denied_right,json=deniedRight,proto3,enum=bramah.v1.Failure_Right" json:"denied_right,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -6513,6 +6567,20 @@ func (x *Failure) GetReason() Failure_Reason {
 		return x.Reason
 	}
 	return Failure_REASON_UNSPECIFIED
+}
+
+func (x *Failure) GetDeniedPath() string {
+	if x != nil {
+		return x.DeniedPath
+	}
+	return ""
+}
+
+func (x *Failure) GetDeniedRight() Failure_Right {
+	if x != nil {
+		return x.DeniedRight
+	}
+	return Failure_RIGHT_UNSPECIFIED
 }
 
 type StatusRequest struct {
@@ -6608,6 +6676,7 @@ type StatusReply struct {
 	Notices            []*Warning             `protobuf:"bytes,45,rep,name=notices,proto3" json:"notices,omitempty"`
 	Settings           []*SharedSetting       `protobuf:"bytes,46,rep,name=settings,proto3" json:"settings,omitempty"`
 	UsesAcls           *bool                  `protobuf:"varint,47,opt,name=uses_acls,json=usesAcls,proto3,oneof" json:"uses_acls,omitempty"`
+	UsesGroups         bool                   `protobuf:"varint,48,opt,name=uses_groups,json=usesGroups,proto3" json:"uses_groups,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -6967,6 +7036,13 @@ func (x *StatusReply) GetSettings() []*SharedSetting {
 func (x *StatusReply) GetUsesAcls() bool {
 	if x != nil && x.UsesAcls != nil {
 		return *x.UsesAcls
+	}
+	return false
+}
+
+func (x *StatusReply) GetUsesGroups() bool {
+	if x != nil {
+		return x.UsesGroups
 	}
 	return false
 }
@@ -8577,7 +8653,7 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\"I\n" +
 	"\x0eDirectoryEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
-	"\x04stat\x18\x02 \x01(\v2\x0f.bramah.v1.StatR\x04stat\"\xc3\b\n" +
+	"\x04stat\x18\x02 \x01(\v2\x0f.bramah.v1.StatR\x04stat\"\xe6\t\n" +
 	"\aFailure\x12+\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x17.bramah.v1.Failure.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12+\n" +
@@ -8586,7 +8662,11 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\rcurrent_value\x18\x05 \x01(\x12H\x01R\fcurrentValue\x88\x01\x01\x12$\n" +
 	"\x0eretry_after_ms\x18\x06 \x01(\rR\fretryAfterMs\x12\x17\n" +
 	"\x04part\x18\a \x01(\rH\x02R\x04part\x88\x01\x01\x121\n" +
-	"\x06reason\x18\b \x01(\x0e2\x19.bramah.v1.Failure.ReasonR\x06reason\"\xa9\x04\n" +
+	"\x06reason\x18\b \x01(\x0e2\x19.bramah.v1.Failure.ReasonR\x06reason\x12\x1f\n" +
+	"\vdenied_path\x18\t \x01(\tR\n" +
+	"deniedPath\x12;\n" +
+	"\fdenied_right\x18\n" +
+	" \x01(\x0e2\x18.bramah.v1.Failure.RightR\vdeniedRight\"\xa9\x04\n" +
 	"\x04Code\x12\x14\n" +
 	"\x10CODE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10INVALID_ARGUMENT\x10\x01\x12\r\n" +
@@ -8628,12 +8708,18 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x10MIRROR_OVERTAKEN\x10\x03\x12\x13\n" +
 	"\x0fSESSION_REVOKED\x10\x04\x12\x11\n" +
 	"\rLOCK_WITHHELD\x10\x05\x12\x12\n" +
-	"\x0eTREE_TOO_LARGE\x10\x06B\x15\n" +
+	"\x0eTREE_TOO_LARGE\x10\x06\"C\n" +
+	"\x05Right\x12\x15\n" +
+	"\x11RIGHT_UNSPECIFIED\x10\x00\x12\b\n" +
+	"\x04READ\x10\x01\x12\t\n" +
+	"\x05WRITE\x10\x02\x12\x0e\n" +
+	"\n" +
+	"CHANGE_ACL\x10\x03B\x15\n" +
 	"\x13_current_generationB\x10\n" +
 	"\x0e_current_valueB\a\n" +
 	"\x05_part\"'\n" +
 	"\rStatusRequest\x12\x16\n" +
-	"\x06digest\x18\x01 \x01(\bR\x06digest\"\xaf\x0e\n" +
+	"\x06digest\x18\x01 \x01(\bR\x06digest\"\xd0\x0e\n" +
 	"\vStatusReply\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\tR\x04cell\x12\x17\n" +
 	"\acell_id\x18\x02 \x01(\x06R\x06cellId\x12\x18\n" +
@@ -8682,7 +8768,9 @@ const file_bramah_v1_bramah_proto_rawDesc = "" +
 	"\x06consul\x18, \x01(\v2\x17.bramah.v1.ConsulStatusR\x06consul\x12,\n" +
 	"\anotices\x18- \x03(\v2\x12.bramah.v1.WarningR\anotices\x124\n" +
 	"\bsettings\x18. \x03(\v2\x18.bramah.v1.SharedSettingR\bsettings\x12 \n" +
-	"\tuses_acls\x18/ \x01(\bH\x04R\busesAcls\x88\x01\x01B\t\n" +
+	"\tuses_acls\x18/ \x01(\bH\x04R\busesAcls\x88\x01\x01\x12\x1f\n" +
+	"\vuses_groups\x180 \x01(\bR\n" +
+	"usesGroupsB\t\n" +
 	"\a_digestB\n" +
 	"\n" +
 	"\b_sync_usB\v\n" +
@@ -8803,7 +8891,7 @@ func file_bramah_v1_bramah_proto_rawDescGZIP() []byte {
 	return file_bramah_v1_bramah_proto_rawDescData
 }
 
-var file_bramah_v1_bramah_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
+var file_bramah_v1_bramah_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
 var file_bramah_v1_bramah_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
 var file_bramah_v1_bramah_proto_goTypes = []any{
 	(Kind)(0),                       // 0: bramah.v1.Kind
@@ -8813,250 +8901,252 @@ var file_bramah_v1_bramah_proto_goTypes = []any{
 	(CounterCompares_Comparison)(0), // 4: bramah.v1.CounterCompares.Comparison
 	(Failure_Code)(0),               // 5: bramah.v1.Failure.Code
 	(Failure_Reason)(0),             // 6: bramah.v1.Failure.Reason
-	(*SessionRequest)(nil),          // 7: bramah.v1.SessionRequest
-	(*CacheRequest)(nil),            // 8: bramah.v1.CacheRequest
-	(*CacheReply)(nil),              // 9: bramah.v1.CacheReply
-	(*Watch)(nil),                   // 10: bramah.v1.Watch
-	(*Event)(nil),                   // 11: bramah.v1.Event
-	(*WatchState)(nil),              // 12: bramah.v1.WatchState
-	(*HandleState)(nil),             // 13: bramah.v1.HandleState
-	(*Embargo)(nil),                 // 14: bramah.v1.Embargo
-	(*OpenSession)(nil),             // 15: bramah.v1.OpenSession
-	(*SessionCall)(nil),             // 16: bramah.v1.SessionCall
-	(*SessionReply)(nil),            // 17: bramah.v1.SessionReply
-	(*Opened)(nil),                  // 18: bramah.v1.Opened
-	(*Leader)(nil),                  // 19: bramah.v1.Leader
-	(*Member)(nil),                  // 20: bramah.v1.Member
-	(*Answer)(nil),                  // 21: bramah.v1.Answer
-	(*CallRequest)(nil),             // 22: bramah.v1.CallRequest
-	(*CallReply)(nil),               // 23: bramah.v1.CallReply
-	(*Operation)(nil),               // 24: bramah.v1.Operation
-	(*SetContents)(nil),             // 25: bramah.v1.SetContents
-	(*CreateDirectory)(nil),         // 26: bramah.v1.CreateDirectory
-	(*Delete)(nil),                  // 27: bramah.v1.Delete
-	(*Increment)(nil),               // 28: bramah.v1.Increment
-	(*ResetCounter)(nil),            // 29: bramah.v1.ResetCounter
-	(*GetContents)(nil),             // 30: bramah.v1.GetContents
-	(*GetStat)(nil),                 // 31: bramah.v1.GetStat
-	(*GetCounter)(nil),              // 32: bramah.v1.GetCounter
-	(*ReadDirectory)(nil),           // 33: bramah.v1.ReadDirectory
-	(*Mode)(nil),                    // 34: bramah.v1.Mode
-	(*AclNames)(nil),                // 35: bramah.v1.AclNames
-	(*OpenNode)(nil),                // 36: bramah.v1.OpenNode
-	(*Creation)(nil),                // 37: bramah.v1.Creation
-	(*CloseHandles)(nil),            // 38: bramah.v1.CloseHandles
-	(*Acquire)(nil),                 // 39: bramah.v1.Acquire
-	(*CancelAcquire)(nil),           // 40: bramah.v1.CancelAcquire
-	(*Release)(nil),                 // 41: bramah.v1.Release
-	(*Sequencer)(nil),               // 42: bramah.v1.Sequencer
-	(*SetSequencer)(nil),            // 43: bramah.v1.SetSequencer
-	(*CheckSequencer)(nil),          // 44: bramah.v1.CheckSequencer
-	(*OnHandle)(nil),                // 45: bramah.v1.OnHandle
-	(*ReadOnHandle)(nil),            // 46: bramah.v1.ReadOnHandle
-	(*GetSequencer)(nil),            // 47: bramah.v1.GetSequencer
-	(*FindPermit)(nil),              // 48: bramah.v1.FindPermit
-	(*SetAcl)(nil),                  // 49: bramah.v1.SetAcl
-	(*SetQuota)(nil),                // 50: bramah.v1.SetQuota
-	(*GetQuota)(nil),                // 51: bramah.v1.GetQuota
-	(*DeclareCache)(nil),            // 52: bramah.v1.DeclareCache
-	(*DeleteTree)(nil),              // 53: bramah.v1.DeleteTree
-	(*Txn)(nil),                     // 54: bramah.v1.Txn
-	(*Guard)(nil),                   // 55: bramah.v1.Guard
-	(*GenerationIs)(nil),            // 56: bramah.v1.GenerationIs
-	(*CounterCompares)(nil),         // 57: bramah.v1.CounterCompares
-	(*TxnOperation)(nil),            // 58: bramah.v1.TxnOperation
-	(*ListLocks)(nil),               // 59: bramah.v1.ListLocks
-	(*ListSessions)(nil),            // 60: bramah.v1.ListSessions
-	(*Outcome)(nil),                 // 61: bramah.v1.Outcome
-	(*Done)(nil),                    // 62: bramah.v1.Done
-	(*FreePermit)(nil),              // 63: bramah.v1.FreePermit
-	(*NodeOpened)(nil),              // 64: bramah.v1.NodeOpened
-	(*LockState)(nil),               // 65: bramah.v1.LockState
-	(*TxnDone)(nil),                 // 66: bramah.v1.TxnDone
-	(*AclSet)(nil),                  // 67: bramah.v1.AclSet
-	(*LockPage)(nil),                // 68: bramah.v1.LockPage
-	(*WithheldLocks)(nil),           // 69: bramah.v1.WithheldLocks
-	(*LockInfo)(nil),                // 70: bramah.v1.LockInfo
-	(*LockParty)(nil),               // 71: bramah.v1.LockParty
-	(*SessionPage)(nil),             // 72: bramah.v1.SessionPage
-	(*SessionInfo)(nil),             // 73: bramah.v1.SessionInfo
-	(*QuotaState)(nil),              // 74: bramah.v1.QuotaState
-	(*Written)(nil),                 // 75: bramah.v1.Written
-	(*Deleted)(nil),                 // 76: bramah.v1.Deleted
-	(*CounterValue)(nil),            // 77: bramah.v1.CounterValue
-	(*FileContents)(nil),            // 78: bramah.v1.FileContents
-	(*Stat)(nil),                    // 79: bramah.v1.Stat
-	(*DirectoryPage)(nil),           // 80: bramah.v1.DirectoryPage
-	(*DirectoryEntry)(nil),          // 81: bramah.v1.DirectoryEntry
-	(*Failure)(nil),                 // 82: bramah.v1.Failure
-	(*StatusRequest)(nil),           // 83: bramah.v1.StatusRequest
-	(*StatusReply)(nil),             // 84: bramah.v1.StatusReply
-	(*SharedSetting)(nil),           // 85: bramah.v1.SharedSetting
-	(*ConsulStatus)(nil),            // 86: bramah.v1.ConsulStatus
-	(*PeerLink)(nil),                // 87: bramah.v1.PeerLink
-	(*KeyspaceStatus)(nil),          // 88: bramah.v1.KeyspaceStatus
-	(*EtcdMove)(nil),                // 89: bramah.v1.EtcdMove
-	(*Warning)(nil),                 // 90: bramah.v1.Warning
-	(*ScheduledBackups)(nil),        // 91: bramah.v1.ScheduledBackups
-	(*ElectionTimes)(nil),           // 92: bramah.v1.ElectionTimes
-	(*Traffic)(nil),                 // 93: bramah.v1.Traffic
-	(*ChangeMembersRequest)(nil),    // 94: bramah.v1.ChangeMembersRequest
-	(*MemberAddresses)(nil),         // 95: bramah.v1.MemberAddresses
-	(*ReplicaNumbers)(nil),          // 96: bramah.v1.ReplicaNumbers
-	(*ReplaceMember)(nil),           // 97: bramah.v1.ReplaceMember
-	(*ChangeMembersReply)(nil),      // 98: bramah.v1.ChangeMembersReply
+	(Failure_Right)(0),              // 7: bramah.v1.Failure.Right
+	(*SessionRequest)(nil),          // 8: bramah.v1.SessionRequest
+	(*CacheRequest)(nil),            // 9: bramah.v1.CacheRequest
+	(*CacheReply)(nil),              // 10: bramah.v1.CacheReply
+	(*Watch)(nil),                   // 11: bramah.v1.Watch
+	(*Event)(nil),                   // 12: bramah.v1.Event
+	(*WatchState)(nil),              // 13: bramah.v1.WatchState
+	(*HandleState)(nil),             // 14: bramah.v1.HandleState
+	(*Embargo)(nil),                 // 15: bramah.v1.Embargo
+	(*OpenSession)(nil),             // 16: bramah.v1.OpenSession
+	(*SessionCall)(nil),             // 17: bramah.v1.SessionCall
+	(*SessionReply)(nil),            // 18: bramah.v1.SessionReply
+	(*Opened)(nil),                  // 19: bramah.v1.Opened
+	(*Leader)(nil),                  // 20: bramah.v1.Leader
+	(*Member)(nil),                  // 21: bramah.v1.Member
+	(*Answer)(nil),                  // 22: bramah.v1.Answer
+	(*CallRequest)(nil),             // 23: bramah.v1.CallRequest
+	(*CallReply)(nil),               // 24: bramah.v1.CallReply
+	(*Operation)(nil),               // 25: bramah.v1.Operation
+	(*SetContents)(nil),             // 26: bramah.v1.SetContents
+	(*CreateDirectory)(nil),         // 27: bramah.v1.CreateDirectory
+	(*Delete)(nil),                  // 28: bramah.v1.Delete
+	(*Increment)(nil),               // 29: bramah.v1.Increment
+	(*ResetCounter)(nil),            // 30: bramah.v1.ResetCounter
+	(*GetContents)(nil),             // 31: bramah.v1.GetContents
+	(*GetStat)(nil),                 // 32: bramah.v1.GetStat
+	(*GetCounter)(nil),              // 33: bramah.v1.GetCounter
+	(*ReadDirectory)(nil),           // 34: bramah.v1.ReadDirectory
+	(*Mode)(nil),                    // 35: bramah.v1.Mode
+	(*AclNames)(nil),                // 36: bramah.v1.AclNames
+	(*OpenNode)(nil),                // 37: bramah.v1.OpenNode
+	(*Creation)(nil),                // 38: bramah.v1.Creation
+	(*CloseHandles)(nil),            // 39: bramah.v1.CloseHandles
+	(*Acquire)(nil),                 // 40: bramah.v1.Acquire
+	(*CancelAcquire)(nil),           // 41: bramah.v1.CancelAcquire
+	(*Release)(nil),                 // 42: bramah.v1.Release
+	(*Sequencer)(nil),               // 43: bramah.v1.Sequencer
+	(*SetSequencer)(nil),            // 44: bramah.v1.SetSequencer
+	(*CheckSequencer)(nil),          // 45: bramah.v1.CheckSequencer
+	(*OnHandle)(nil),                // 46: bramah.v1.OnHandle
+	(*ReadOnHandle)(nil),            // 47: bramah.v1.ReadOnHandle
+	(*GetSequencer)(nil),            // 48: bramah.v1.GetSequencer
+	(*FindPermit)(nil),              // 49: bramah.v1.FindPermit
+	(*SetAcl)(nil),                  // 50: bramah.v1.SetAcl
+	(*SetQuota)(nil),                // 51: bramah.v1.SetQuota
+	(*GetQuota)(nil),                // 52: bramah.v1.GetQuota
+	(*DeclareCache)(nil),            // 53: bramah.v1.DeclareCache
+	(*DeleteTree)(nil),              // 54: bramah.v1.DeleteTree
+	(*Txn)(nil),                     // 55: bramah.v1.Txn
+	(*Guard)(nil),                   // 56: bramah.v1.Guard
+	(*GenerationIs)(nil),            // 57: bramah.v1.GenerationIs
+	(*CounterCompares)(nil),         // 58: bramah.v1.CounterCompares
+	(*TxnOperation)(nil),            // 59: bramah.v1.TxnOperation
+	(*ListLocks)(nil),               // 60: bramah.v1.ListLocks
+	(*ListSessions)(nil),            // 61: bramah.v1.ListSessions
+	(*Outcome)(nil),                 // 62: bramah.v1.Outcome
+	(*Done)(nil),                    // 63: bramah.v1.Done
+	(*FreePermit)(nil),              // 64: bramah.v1.FreePermit
+	(*NodeOpened)(nil),              // 65: bramah.v1.NodeOpened
+	(*LockState)(nil),               // 66: bramah.v1.LockState
+	(*TxnDone)(nil),                 // 67: bramah.v1.TxnDone
+	(*AclSet)(nil),                  // 68: bramah.v1.AclSet
+	(*LockPage)(nil),                // 69: bramah.v1.LockPage
+	(*WithheldLocks)(nil),           // 70: bramah.v1.WithheldLocks
+	(*LockInfo)(nil),                // 71: bramah.v1.LockInfo
+	(*LockParty)(nil),               // 72: bramah.v1.LockParty
+	(*SessionPage)(nil),             // 73: bramah.v1.SessionPage
+	(*SessionInfo)(nil),             // 74: bramah.v1.SessionInfo
+	(*QuotaState)(nil),              // 75: bramah.v1.QuotaState
+	(*Written)(nil),                 // 76: bramah.v1.Written
+	(*Deleted)(nil),                 // 77: bramah.v1.Deleted
+	(*CounterValue)(nil),            // 78: bramah.v1.CounterValue
+	(*FileContents)(nil),            // 79: bramah.v1.FileContents
+	(*Stat)(nil),                    // 80: bramah.v1.Stat
+	(*DirectoryPage)(nil),           // 81: bramah.v1.DirectoryPage
+	(*DirectoryEntry)(nil),          // 82: bramah.v1.DirectoryEntry
+	(*Failure)(nil),                 // 83: bramah.v1.Failure
+	(*StatusRequest)(nil),           // 84: bramah.v1.StatusRequest
+	(*StatusReply)(nil),             // 85: bramah.v1.StatusReply
+	(*SharedSetting)(nil),           // 86: bramah.v1.SharedSetting
+	(*ConsulStatus)(nil),            // 87: bramah.v1.ConsulStatus
+	(*PeerLink)(nil),                // 88: bramah.v1.PeerLink
+	(*KeyspaceStatus)(nil),          // 89: bramah.v1.KeyspaceStatus
+	(*EtcdMove)(nil),                // 90: bramah.v1.EtcdMove
+	(*Warning)(nil),                 // 91: bramah.v1.Warning
+	(*ScheduledBackups)(nil),        // 92: bramah.v1.ScheduledBackups
+	(*ElectionTimes)(nil),           // 93: bramah.v1.ElectionTimes
+	(*Traffic)(nil),                 // 94: bramah.v1.Traffic
+	(*ChangeMembersRequest)(nil),    // 95: bramah.v1.ChangeMembersRequest
+	(*MemberAddresses)(nil),         // 96: bramah.v1.MemberAddresses
+	(*ReplicaNumbers)(nil),          // 97: bramah.v1.ReplicaNumbers
+	(*ReplaceMember)(nil),           // 98: bramah.v1.ReplaceMember
+	(*ChangeMembersReply)(nil),      // 99: bramah.v1.ChangeMembersReply
 }
 var file_bramah_v1_bramah_proto_depIdxs = []int32{
-	15,  // 0: bramah.v1.SessionRequest.open:type_name -> bramah.v1.OpenSession
-	16,  // 1: bramah.v1.SessionRequest.calls:type_name -> bramah.v1.SessionCall
-	10,  // 2: bramah.v1.SessionRequest.watches:type_name -> bramah.v1.Watch
-	8,   // 3: bramah.v1.SessionRequest.cache:type_name -> bramah.v1.CacheRequest
+	16,  // 0: bramah.v1.SessionRequest.open:type_name -> bramah.v1.OpenSession
+	17,  // 1: bramah.v1.SessionRequest.calls:type_name -> bramah.v1.SessionCall
+	11,  // 2: bramah.v1.SessionRequest.watches:type_name -> bramah.v1.Watch
+	9,   // 3: bramah.v1.SessionRequest.cache:type_name -> bramah.v1.CacheRequest
 	1,   // 4: bramah.v1.Watch.kinds:type_name -> bramah.v1.Event.Kind
 	1,   // 5: bramah.v1.Event.kind:type_name -> bramah.v1.Event.Kind
 	0,   // 6: bramah.v1.Event.node:type_name -> bramah.v1.Kind
-	82,  // 7: bramah.v1.WatchState.failure:type_name -> bramah.v1.Failure
+	83,  // 7: bramah.v1.WatchState.failure:type_name -> bramah.v1.Failure
 	2,   // 8: bramah.v1.HandleState.place:type_name -> bramah.v1.HandleState.Place
-	14,  // 9: bramah.v1.HandleState.embargo:type_name -> bramah.v1.Embargo
+	15,  // 9: bramah.v1.HandleState.embargo:type_name -> bramah.v1.Embargo
 	3,   // 10: bramah.v1.Embargo.cause:type_name -> bramah.v1.Embargo.Cause
-	24,  // 11: bramah.v1.SessionCall.operation:type_name -> bramah.v1.Operation
-	18,  // 12: bramah.v1.SessionReply.opened:type_name -> bramah.v1.Opened
-	21,  // 13: bramah.v1.SessionReply.answers:type_name -> bramah.v1.Answer
-	82,  // 14: bramah.v1.SessionReply.ended:type_name -> bramah.v1.Failure
-	19,  // 15: bramah.v1.SessionReply.leader:type_name -> bramah.v1.Leader
-	20,  // 16: bramah.v1.SessionReply.members:type_name -> bramah.v1.Member
-	11,  // 17: bramah.v1.SessionReply.events:type_name -> bramah.v1.Event
-	12,  // 18: bramah.v1.SessionReply.watches:type_name -> bramah.v1.WatchState
-	13,  // 19: bramah.v1.SessionReply.handles:type_name -> bramah.v1.HandleState
-	9,   // 20: bramah.v1.SessionReply.cache:type_name -> bramah.v1.CacheReply
-	20,  // 21: bramah.v1.Opened.members:type_name -> bramah.v1.Member
-	61,  // 22: bramah.v1.Answer.outcome:type_name -> bramah.v1.Outcome
-	24,  // 23: bramah.v1.CallRequest.operation:type_name -> bramah.v1.Operation
-	61,  // 24: bramah.v1.CallReply.outcome:type_name -> bramah.v1.Outcome
-	25,  // 25: bramah.v1.Operation.set_contents:type_name -> bramah.v1.SetContents
-	26,  // 26: bramah.v1.Operation.create_directory:type_name -> bramah.v1.CreateDirectory
-	27,  // 27: bramah.v1.Operation.delete:type_name -> bramah.v1.Delete
-	28,  // 28: bramah.v1.Operation.increment:type_name -> bramah.v1.Increment
-	29,  // 29: bramah.v1.Operation.reset_counter:type_name -> bramah.v1.ResetCounter
-	36,  // 30: bramah.v1.Operation.open_node:type_name -> bramah.v1.OpenNode
-	38,  // 31: bramah.v1.Operation.close_handles:type_name -> bramah.v1.CloseHandles
-	39,  // 32: bramah.v1.Operation.acquire:type_name -> bramah.v1.Acquire
-	40,  // 33: bramah.v1.Operation.cancel_acquire:type_name -> bramah.v1.CancelAcquire
-	41,  // 34: bramah.v1.Operation.release:type_name -> bramah.v1.Release
-	43,  // 35: bramah.v1.Operation.set_sequencer:type_name -> bramah.v1.SetSequencer
-	45,  // 36: bramah.v1.Operation.on_handle:type_name -> bramah.v1.OnHandle
-	49,  // 37: bramah.v1.Operation.set_acl:type_name -> bramah.v1.SetAcl
-	50,  // 38: bramah.v1.Operation.set_quota:type_name -> bramah.v1.SetQuota
-	53,  // 39: bramah.v1.Operation.delete_tree:type_name -> bramah.v1.DeleteTree
-	30,  // 40: bramah.v1.Operation.get_contents:type_name -> bramah.v1.GetContents
-	31,  // 41: bramah.v1.Operation.get_stat:type_name -> bramah.v1.GetStat
-	33,  // 42: bramah.v1.Operation.read_directory:type_name -> bramah.v1.ReadDirectory
-	32,  // 43: bramah.v1.Operation.get_counter:type_name -> bramah.v1.GetCounter
-	54,  // 44: bramah.v1.Operation.txn:type_name -> bramah.v1.Txn
-	46,  // 45: bramah.v1.Operation.read_on_handle:type_name -> bramah.v1.ReadOnHandle
-	44,  // 46: bramah.v1.Operation.check_sequencer:type_name -> bramah.v1.CheckSequencer
-	59,  // 47: bramah.v1.Operation.list_locks:type_name -> bramah.v1.ListLocks
-	60,  // 48: bramah.v1.Operation.list_sessions:type_name -> bramah.v1.ListSessions
-	51,  // 49: bramah.v1.Operation.get_quota:type_name -> bramah.v1.GetQuota
-	52,  // 50: bramah.v1.Operation.declare_cache:type_name -> bramah.v1.DeclareCache
-	34,  // 51: bramah.v1.OpenNode.mode:type_name -> bramah.v1.Mode
-	37,  // 52: bramah.v1.OpenNode.create:type_name -> bramah.v1.Creation
+	25,  // 11: bramah.v1.SessionCall.operation:type_name -> bramah.v1.Operation
+	19,  // 12: bramah.v1.SessionReply.opened:type_name -> bramah.v1.Opened
+	22,  // 13: bramah.v1.SessionReply.answers:type_name -> bramah.v1.Answer
+	83,  // 14: bramah.v1.SessionReply.ended:type_name -> bramah.v1.Failure
+	20,  // 15: bramah.v1.SessionReply.leader:type_name -> bramah.v1.Leader
+	21,  // 16: bramah.v1.SessionReply.members:type_name -> bramah.v1.Member
+	12,  // 17: bramah.v1.SessionReply.events:type_name -> bramah.v1.Event
+	13,  // 18: bramah.v1.SessionReply.watches:type_name -> bramah.v1.WatchState
+	14,  // 19: bramah.v1.SessionReply.handles:type_name -> bramah.v1.HandleState
+	10,  // 20: bramah.v1.SessionReply.cache:type_name -> bramah.v1.CacheReply
+	21,  // 21: bramah.v1.Opened.members:type_name -> bramah.v1.Member
+	62,  // 22: bramah.v1.Answer.outcome:type_name -> bramah.v1.Outcome
+	25,  // 23: bramah.v1.CallRequest.operation:type_name -> bramah.v1.Operation
+	62,  // 24: bramah.v1.CallReply.outcome:type_name -> bramah.v1.Outcome
+	26,  // 25: bramah.v1.Operation.set_contents:type_name -> bramah.v1.SetContents
+	27,  // 26: bramah.v1.Operation.create_directory:type_name -> bramah.v1.CreateDirectory
+	28,  // 27: bramah.v1.Operation.delete:type_name -> bramah.v1.Delete
+	29,  // 28: bramah.v1.Operation.increment:type_name -> bramah.v1.Increment
+	30,  // 29: bramah.v1.Operation.reset_counter:type_name -> bramah.v1.ResetCounter
+	37,  // 30: bramah.v1.Operation.open_node:type_name -> bramah.v1.OpenNode
+	39,  // 31: bramah.v1.Operation.close_handles:type_name -> bramah.v1.CloseHandles
+	40,  // 32: bramah.v1.Operation.acquire:type_name -> bramah.v1.Acquire
+	41,  // 33: bramah.v1.Operation.cancel_acquire:type_name -> bramah.v1.CancelAcquire
+	42,  // 34: bramah.v1.Operation.release:type_name -> bramah.v1.Release
+	44,  // 35: bramah.v1.Operation.set_sequencer:type_name -> bramah.v1.SetSequencer
+	46,  // 36: bramah.v1.Operation.on_handle:type_name -> bramah.v1.OnHandle
+	50,  // 37: bramah.v1.Operation.set_acl:type_name -> bramah.v1.SetAcl
+	51,  // 38: bramah.v1.Operation.set_quota:type_name -> bramah.v1.SetQuota
+	54,  // 39: bramah.v1.Operation.delete_tree:type_name -> bramah.v1.DeleteTree
+	31,  // 40: bramah.v1.Operation.get_contents:type_name -> bramah.v1.GetContents
+	32,  // 41: bramah.v1.Operation.get_stat:type_name -> bramah.v1.GetStat
+	34,  // 42: bramah.v1.Operation.read_directory:type_name -> bramah.v1.ReadDirectory
+	33,  // 43: bramah.v1.Operation.get_counter:type_name -> bramah.v1.GetCounter
+	55,  // 44: bramah.v1.Operation.txn:type_name -> bramah.v1.Txn
+	47,  // 45: bramah.v1.Operation.read_on_handle:type_name -> bramah.v1.ReadOnHandle
+	45,  // 46: bramah.v1.Operation.check_sequencer:type_name -> bramah.v1.CheckSequencer
+	60,  // 47: bramah.v1.Operation.list_locks:type_name -> bramah.v1.ListLocks
+	61,  // 48: bramah.v1.Operation.list_sessions:type_name -> bramah.v1.ListSessions
+	52,  // 49: bramah.v1.Operation.get_quota:type_name -> bramah.v1.GetQuota
+	53,  // 50: bramah.v1.Operation.declare_cache:type_name -> bramah.v1.DeclareCache
+	35,  // 51: bramah.v1.OpenNode.mode:type_name -> bramah.v1.Mode
+	38,  // 52: bramah.v1.OpenNode.create:type_name -> bramah.v1.Creation
 	0,   // 53: bramah.v1.Creation.kind:type_name -> bramah.v1.Kind
-	35,  // 54: bramah.v1.Creation.acl:type_name -> bramah.v1.AclNames
-	42,  // 55: bramah.v1.SetSequencer.sequencer:type_name -> bramah.v1.Sequencer
-	42,  // 56: bramah.v1.CheckSequencer.sequencer:type_name -> bramah.v1.Sequencer
-	25,  // 57: bramah.v1.OnHandle.set_contents:type_name -> bramah.v1.SetContents
-	28,  // 58: bramah.v1.OnHandle.increment:type_name -> bramah.v1.Increment
-	29,  // 59: bramah.v1.OnHandle.reset_counter:type_name -> bramah.v1.ResetCounter
-	49,  // 60: bramah.v1.OnHandle.set_acl:type_name -> bramah.v1.SetAcl
-	27,  // 61: bramah.v1.OnHandle.delete:type_name -> bramah.v1.Delete
-	30,  // 62: bramah.v1.ReadOnHandle.contents:type_name -> bramah.v1.GetContents
-	31,  // 63: bramah.v1.ReadOnHandle.stat:type_name -> bramah.v1.GetStat
-	32,  // 64: bramah.v1.ReadOnHandle.counter:type_name -> bramah.v1.GetCounter
-	33,  // 65: bramah.v1.ReadOnHandle.directory:type_name -> bramah.v1.ReadDirectory
-	47,  // 66: bramah.v1.ReadOnHandle.sequencer:type_name -> bramah.v1.GetSequencer
-	48,  // 67: bramah.v1.ReadOnHandle.permit:type_name -> bramah.v1.FindPermit
-	35,  // 68: bramah.v1.SetAcl.names:type_name -> bramah.v1.AclNames
-	55,  // 69: bramah.v1.Txn.guards:type_name -> bramah.v1.Guard
-	58,  // 70: bramah.v1.Txn.then:type_name -> bramah.v1.TxnOperation
-	58,  // 71: bramah.v1.Txn.otherwise:type_name -> bramah.v1.TxnOperation
-	56,  // 72: bramah.v1.Guard.generation:type_name -> bramah.v1.GenerationIs
-	42,  // 73: bramah.v1.Guard.held:type_name -> bramah.v1.Sequencer
-	57,  // 74: bramah.v1.Guard.counter:type_name -> bramah.v1.CounterCompares
+	36,  // 54: bramah.v1.Creation.acl:type_name -> bramah.v1.AclNames
+	43,  // 55: bramah.v1.SetSequencer.sequencer:type_name -> bramah.v1.Sequencer
+	43,  // 56: bramah.v1.CheckSequencer.sequencer:type_name -> bramah.v1.Sequencer
+	26,  // 57: bramah.v1.OnHandle.set_contents:type_name -> bramah.v1.SetContents
+	29,  // 58: bramah.v1.OnHandle.increment:type_name -> bramah.v1.Increment
+	30,  // 59: bramah.v1.OnHandle.reset_counter:type_name -> bramah.v1.ResetCounter
+	50,  // 60: bramah.v1.OnHandle.set_acl:type_name -> bramah.v1.SetAcl
+	28,  // 61: bramah.v1.OnHandle.delete:type_name -> bramah.v1.Delete
+	31,  // 62: bramah.v1.ReadOnHandle.contents:type_name -> bramah.v1.GetContents
+	32,  // 63: bramah.v1.ReadOnHandle.stat:type_name -> bramah.v1.GetStat
+	33,  // 64: bramah.v1.ReadOnHandle.counter:type_name -> bramah.v1.GetCounter
+	34,  // 65: bramah.v1.ReadOnHandle.directory:type_name -> bramah.v1.ReadDirectory
+	48,  // 66: bramah.v1.ReadOnHandle.sequencer:type_name -> bramah.v1.GetSequencer
+	49,  // 67: bramah.v1.ReadOnHandle.permit:type_name -> bramah.v1.FindPermit
+	36,  // 68: bramah.v1.SetAcl.names:type_name -> bramah.v1.AclNames
+	56,  // 69: bramah.v1.Txn.guards:type_name -> bramah.v1.Guard
+	59,  // 70: bramah.v1.Txn.then:type_name -> bramah.v1.TxnOperation
+	59,  // 71: bramah.v1.Txn.otherwise:type_name -> bramah.v1.TxnOperation
+	57,  // 72: bramah.v1.Guard.generation:type_name -> bramah.v1.GenerationIs
+	43,  // 73: bramah.v1.Guard.held:type_name -> bramah.v1.Sequencer
+	58,  // 74: bramah.v1.Guard.counter:type_name -> bramah.v1.CounterCompares
 	4,   // 75: bramah.v1.CounterCompares.comparison:type_name -> bramah.v1.CounterCompares.Comparison
-	25,  // 76: bramah.v1.TxnOperation.set_contents:type_name -> bramah.v1.SetContents
-	26,  // 77: bramah.v1.TxnOperation.create_directory:type_name -> bramah.v1.CreateDirectory
-	27,  // 78: bramah.v1.TxnOperation.delete:type_name -> bramah.v1.Delete
-	53,  // 79: bramah.v1.TxnOperation.delete_tree:type_name -> bramah.v1.DeleteTree
-	28,  // 80: bramah.v1.TxnOperation.increment:type_name -> bramah.v1.Increment
-	29,  // 81: bramah.v1.TxnOperation.reset_counter:type_name -> bramah.v1.ResetCounter
-	49,  // 82: bramah.v1.TxnOperation.set_acl:type_name -> bramah.v1.SetAcl
-	82,  // 83: bramah.v1.Outcome.failure:type_name -> bramah.v1.Failure
-	75,  // 84: bramah.v1.Outcome.written:type_name -> bramah.v1.Written
-	76,  // 85: bramah.v1.Outcome.deleted:type_name -> bramah.v1.Deleted
-	77,  // 86: bramah.v1.Outcome.counter:type_name -> bramah.v1.CounterValue
-	78,  // 87: bramah.v1.Outcome.contents:type_name -> bramah.v1.FileContents
-	79,  // 88: bramah.v1.Outcome.stat:type_name -> bramah.v1.Stat
-	80,  // 89: bramah.v1.Outcome.directory:type_name -> bramah.v1.DirectoryPage
-	62,  // 90: bramah.v1.Outcome.done:type_name -> bramah.v1.Done
-	64,  // 91: bramah.v1.Outcome.node_opened:type_name -> bramah.v1.NodeOpened
-	65,  // 92: bramah.v1.Outcome.lock:type_name -> bramah.v1.LockState
-	66,  // 93: bramah.v1.Outcome.txn:type_name -> bramah.v1.TxnDone
-	67,  // 94: bramah.v1.Outcome.acl_set:type_name -> bramah.v1.AclSet
-	42,  // 95: bramah.v1.Outcome.sequencer:type_name -> bramah.v1.Sequencer
-	68,  // 96: bramah.v1.Outcome.locks:type_name -> bramah.v1.LockPage
-	72,  // 97: bramah.v1.Outcome.sessions:type_name -> bramah.v1.SessionPage
-	74,  // 98: bramah.v1.Outcome.quota:type_name -> bramah.v1.QuotaState
-	63,  // 99: bramah.v1.Outcome.permit:type_name -> bramah.v1.FreePermit
-	13,  // 100: bramah.v1.LockState.state:type_name -> bramah.v1.HandleState
-	61,  // 101: bramah.v1.TxnDone.outcomes:type_name -> bramah.v1.Outcome
-	70,  // 102: bramah.v1.LockPage.locks:type_name -> bramah.v1.LockInfo
-	69,  // 103: bramah.v1.LockPage.withheld:type_name -> bramah.v1.WithheldLocks
-	14,  // 104: bramah.v1.WithheldLocks.embargo:type_name -> bramah.v1.Embargo
-	71,  // 105: bramah.v1.LockInfo.holders:type_name -> bramah.v1.LockParty
-	71,  // 106: bramah.v1.LockInfo.waiters:type_name -> bramah.v1.LockParty
-	73,  // 107: bramah.v1.SessionPage.sessions:type_name -> bramah.v1.SessionInfo
-	79,  // 108: bramah.v1.FileContents.stat:type_name -> bramah.v1.Stat
+	26,  // 76: bramah.v1.TxnOperation.set_contents:type_name -> bramah.v1.SetContents
+	27,  // 77: bramah.v1.TxnOperation.create_directory:type_name -> bramah.v1.CreateDirectory
+	28,  // 78: bramah.v1.TxnOperation.delete:type_name -> bramah.v1.Delete
+	54,  // 79: bramah.v1.TxnOperation.delete_tree:type_name -> bramah.v1.DeleteTree
+	29,  // 80: bramah.v1.TxnOperation.increment:type_name -> bramah.v1.Increment
+	30,  // 81: bramah.v1.TxnOperation.reset_counter:type_name -> bramah.v1.ResetCounter
+	50,  // 82: bramah.v1.TxnOperation.set_acl:type_name -> bramah.v1.SetAcl
+	83,  // 83: bramah.v1.Outcome.failure:type_name -> bramah.v1.Failure
+	76,  // 84: bramah.v1.Outcome.written:type_name -> bramah.v1.Written
+	77,  // 85: bramah.v1.Outcome.deleted:type_name -> bramah.v1.Deleted
+	78,  // 86: bramah.v1.Outcome.counter:type_name -> bramah.v1.CounterValue
+	79,  // 87: bramah.v1.Outcome.contents:type_name -> bramah.v1.FileContents
+	80,  // 88: bramah.v1.Outcome.stat:type_name -> bramah.v1.Stat
+	81,  // 89: bramah.v1.Outcome.directory:type_name -> bramah.v1.DirectoryPage
+	63,  // 90: bramah.v1.Outcome.done:type_name -> bramah.v1.Done
+	65,  // 91: bramah.v1.Outcome.node_opened:type_name -> bramah.v1.NodeOpened
+	66,  // 92: bramah.v1.Outcome.lock:type_name -> bramah.v1.LockState
+	67,  // 93: bramah.v1.Outcome.txn:type_name -> bramah.v1.TxnDone
+	68,  // 94: bramah.v1.Outcome.acl_set:type_name -> bramah.v1.AclSet
+	43,  // 95: bramah.v1.Outcome.sequencer:type_name -> bramah.v1.Sequencer
+	69,  // 96: bramah.v1.Outcome.locks:type_name -> bramah.v1.LockPage
+	73,  // 97: bramah.v1.Outcome.sessions:type_name -> bramah.v1.SessionPage
+	75,  // 98: bramah.v1.Outcome.quota:type_name -> bramah.v1.QuotaState
+	64,  // 99: bramah.v1.Outcome.permit:type_name -> bramah.v1.FreePermit
+	14,  // 100: bramah.v1.LockState.state:type_name -> bramah.v1.HandleState
+	62,  // 101: bramah.v1.TxnDone.outcomes:type_name -> bramah.v1.Outcome
+	71,  // 102: bramah.v1.LockPage.locks:type_name -> bramah.v1.LockInfo
+	70,  // 103: bramah.v1.LockPage.withheld:type_name -> bramah.v1.WithheldLocks
+	15,  // 104: bramah.v1.WithheldLocks.embargo:type_name -> bramah.v1.Embargo
+	72,  // 105: bramah.v1.LockInfo.holders:type_name -> bramah.v1.LockParty
+	72,  // 106: bramah.v1.LockInfo.waiters:type_name -> bramah.v1.LockParty
+	74,  // 107: bramah.v1.SessionPage.sessions:type_name -> bramah.v1.SessionInfo
+	80,  // 108: bramah.v1.FileContents.stat:type_name -> bramah.v1.Stat
 	0,   // 109: bramah.v1.Stat.kind:type_name -> bramah.v1.Kind
-	35,  // 110: bramah.v1.Stat.acl:type_name -> bramah.v1.AclNames
-	81,  // 111: bramah.v1.DirectoryPage.entries:type_name -> bramah.v1.DirectoryEntry
-	79,  // 112: bramah.v1.DirectoryEntry.stat:type_name -> bramah.v1.Stat
+	36,  // 110: bramah.v1.Stat.acl:type_name -> bramah.v1.AclNames
+	82,  // 111: bramah.v1.DirectoryPage.entries:type_name -> bramah.v1.DirectoryEntry
+	80,  // 112: bramah.v1.DirectoryEntry.stat:type_name -> bramah.v1.Stat
 	5,   // 113: bramah.v1.Failure.code:type_name -> bramah.v1.Failure.Code
 	6,   // 114: bramah.v1.Failure.reason:type_name -> bramah.v1.Failure.Reason
-	19,  // 115: bramah.v1.StatusReply.leader:type_name -> bramah.v1.Leader
-	20,  // 116: bramah.v1.StatusReply.members:type_name -> bramah.v1.Member
-	90,  // 117: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
-	91,  // 118: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
-	92,  // 119: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
-	93,  // 120: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
-	88,  // 121: bramah.v1.StatusReply.keyspace:type_name -> bramah.v1.KeyspaceStatus
-	87,  // 122: bramah.v1.StatusReply.links:type_name -> bramah.v1.PeerLink
-	89,  // 123: bramah.v1.StatusReply.etcd_move:type_name -> bramah.v1.EtcdMove
-	86,  // 124: bramah.v1.StatusReply.consul:type_name -> bramah.v1.ConsulStatus
-	90,  // 125: bramah.v1.StatusReply.notices:type_name -> bramah.v1.Warning
-	85,  // 126: bramah.v1.StatusReply.settings:type_name -> bramah.v1.SharedSetting
-	95,  // 127: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
-	96,  // 128: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
-	96,  // 129: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
-	96,  // 130: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
-	97,  // 131: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
-	95,  // 132: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
-	96,  // 133: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
-	95,  // 134: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
-	82,  // 135: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
-	20,  // 136: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
-	7,   // 137: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
-	22,  // 138: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
-	83,  // 139: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
-	94,  // 140: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
-	17,  // 141: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
-	23,  // 142: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
-	84,  // 143: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
-	98,  // 144: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
-	141, // [141:145] is the sub-list for method output_type
-	137, // [137:141] is the sub-list for method input_type
-	137, // [137:137] is the sub-list for extension type_name
-	137, // [137:137] is the sub-list for extension extendee
-	0,   // [0:137] is the sub-list for field type_name
+	7,   // 115: bramah.v1.Failure.denied_right:type_name -> bramah.v1.Failure.Right
+	20,  // 116: bramah.v1.StatusReply.leader:type_name -> bramah.v1.Leader
+	21,  // 117: bramah.v1.StatusReply.members:type_name -> bramah.v1.Member
+	91,  // 118: bramah.v1.StatusReply.warnings:type_name -> bramah.v1.Warning
+	92,  // 119: bramah.v1.StatusReply.scheduled_backups:type_name -> bramah.v1.ScheduledBackups
+	93,  // 120: bramah.v1.StatusReply.election_times:type_name -> bramah.v1.ElectionTimes
+	94,  // 121: bramah.v1.StatusReply.traffic:type_name -> bramah.v1.Traffic
+	89,  // 122: bramah.v1.StatusReply.keyspace:type_name -> bramah.v1.KeyspaceStatus
+	88,  // 123: bramah.v1.StatusReply.links:type_name -> bramah.v1.PeerLink
+	90,  // 124: bramah.v1.StatusReply.etcd_move:type_name -> bramah.v1.EtcdMove
+	87,  // 125: bramah.v1.StatusReply.consul:type_name -> bramah.v1.ConsulStatus
+	91,  // 126: bramah.v1.StatusReply.notices:type_name -> bramah.v1.Warning
+	86,  // 127: bramah.v1.StatusReply.settings:type_name -> bramah.v1.SharedSetting
+	96,  // 128: bramah.v1.ChangeMembersRequest.add:type_name -> bramah.v1.MemberAddresses
+	97,  // 129: bramah.v1.ChangeMembersRequest.promote:type_name -> bramah.v1.ReplicaNumbers
+	97,  // 130: bramah.v1.ChangeMembersRequest.demote:type_name -> bramah.v1.ReplicaNumbers
+	97,  // 131: bramah.v1.ChangeMembersRequest.remove:type_name -> bramah.v1.ReplicaNumbers
+	98,  // 132: bramah.v1.ChangeMembersRequest.replace:type_name -> bramah.v1.ReplaceMember
+	96,  // 133: bramah.v1.ChangeMembersRequest.set_address:type_name -> bramah.v1.MemberAddresses
+	97,  // 134: bramah.v1.ChangeMembersRequest.voters:type_name -> bramah.v1.ReplicaNumbers
+	96,  // 135: bramah.v1.ReplaceMember.new:type_name -> bramah.v1.MemberAddresses
+	83,  // 136: bramah.v1.ChangeMembersReply.failure:type_name -> bramah.v1.Failure
+	21,  // 137: bramah.v1.ChangeMembersReply.members:type_name -> bramah.v1.Member
+	8,   // 138: bramah.v1.Bramah.Session:input_type -> bramah.v1.SessionRequest
+	23,  // 139: bramah.v1.Bramah.Call:input_type -> bramah.v1.CallRequest
+	84,  // 140: bramah.v1.Bramah.Status:input_type -> bramah.v1.StatusRequest
+	95,  // 141: bramah.v1.Bramah.ChangeMembers:input_type -> bramah.v1.ChangeMembersRequest
+	18,  // 142: bramah.v1.Bramah.Session:output_type -> bramah.v1.SessionReply
+	24,  // 143: bramah.v1.Bramah.Call:output_type -> bramah.v1.CallReply
+	85,  // 144: bramah.v1.Bramah.Status:output_type -> bramah.v1.StatusReply
+	99,  // 145: bramah.v1.Bramah.ChangeMembers:output_type -> bramah.v1.ChangeMembersReply
+	142, // [142:146] is the sub-list for method output_type
+	138, // [138:142] is the sub-list for method input_type
+	138, // [138:138] is the sub-list for extension type_name
+	138, // [138:138] is the sub-list for extension extendee
+	0,   // [0:138] is the sub-list for field type_name
 }
 
 func init() { file_bramah_v1_bramah_proto_init() }
@@ -9171,7 +9261,7 @@ func file_bramah_v1_bramah_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_bramah_v1_bramah_proto_rawDesc), len(file_bramah_v1_bramah_proto_rawDesc)),
-			NumEnums:      7,
+			NumEnums:      8,
 			NumMessages:   92,
 			NumExtensions: 0,
 			NumServices:   1,

@@ -24,9 +24,29 @@ pub enum AclCommand {
     /// Set the names of a node's ACLs. An ACL is a file in /acl with one principal per line; '' allows
     /// everybody
     Set(AclSetArgs),
-    /// Give an application a token, and its own directory, key prefix or service
+    /// Give an application its own directory, key prefix or service, or appoint an administrator or a reader. Also write a token
     Grant(GrantArgs),
-    /// List what anonymous callers, or a principal, may read, write and administer in each store
+    /// Take back the rights that the flags name. Without flags, take back all rights of the principal
+    Revoke(RevokeArgs),
+    /// List each principal with what it was granted, in all stores
+    #[command(visible_alias = "list")]
+    Ls,
+    /// Print all grants and quotas, as a file for `bramah acl apply`
+    Export,
+    /// Make the grants and set the quotas of a file. This writes no tokens
+    Apply(AclApplyArgs),
+    /// Let the grants of an older cell follow /acl/admins, and make readers possible. Without --yes, only show who would gain or
+    /// lose what
+    Convert {
+        /// Convert the cell
+        #[arg(long, conflicts_with = "dry_run")]
+        yes: bool,
+        /// Change nothing, which is also the default
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// List what anonymous callers, or a principal, may read, write and administer in each store, and the latest refusals. A
+    /// principal may audit itself
     Audit {
         /// The principal [default: anonymous callers]
         #[arg(value_parser = input::principal)]
@@ -74,38 +94,87 @@ pub struct AclSetArgs {
     pub force: bool,
 }
 
-/// `bramah acl grant`.
-#[derive(Debug, Args)]
-#[command(group = ArgGroup::new("granted").required(true).multiple(true))]
-pub struct GrantArgs {
-    /// The application's principal
-    #[arg(value_parser = input::principal)]
-    pub principal: Principal,
-    /// A directory of the tree, which is created if it is missing; may be repeated
+/// The rights that `bramah acl grant` gives, and `bramah acl revoke` takes back.
+#[derive(Debug, Default, Args)]
+#[command(group = ArgGroup::new("granted").multiple(true), group = ArgGroup::new("of_etcd").multiple(true))]
+pub struct PrivilegeFlags {
+    /// A directory of the tree, which a grant creates if it is missing; may be repeated
     #[arg(long, group = "granted", value_name = "PATH", value_parser = input::node)]
     pub directory: Vec<String>,
     /// A prefix of etcd's keys, such as /service/; may be repeated. The first one enables etcd's Auth
-    #[arg(long, group = "granted", value_name = "PREFIX", value_parser = granted)]
+    #[arg(long, groups = ["granted", "of_etcd"], value_name = "PREFIX", value_parser = granted_name)]
     pub keys: Vec<String>,
+    /// All of etcd's keys with their administration, as by etcd's role root
+    #[arg(long, groups = ["granted", "of_etcd"])]
+    pub all_keys: bool,
     /// A folder of Consul's keys, such as vault/; may be repeated
-    #[arg(long, group = "granted", value_name = "FOLDER", value_parser = granted)]
+    #[arg(long, group = "granted", value_name = "FOLDER", value_parser = granted_name)]
     pub consul: Vec<String>,
-    /// A service that it may register; may be repeated. This includes --discovery
-    #[arg(long, group = "granted", value_name = "NAME", value_delimiter = ',', value_parser = granted)]
+    /// Registering a service; may be repeated. A grant includes --discovery
+    #[arg(long, group = "granted", value_name = "NAME", value_delimiter = ',', value_parser = granted_name)]
     pub service: Vec<String>,
-    /// Let it look up services and nodes
+    /// Registering any service, also those to come. A grant includes --discovery
+    #[arg(long, group = "granted")]
+    pub all_services: bool,
+    /// Looking up services and nodes
     #[arg(long, group = "granted")]
     pub discovery: bool,
-    /// Let everybody read its services, so that DNS names them
-    #[arg(long, requires = "service")]
+    /// The right of everybody to read its services, so that DNS names them
+    #[arg(long)]
     pub public: bool,
-    /// Give it only the right to read
+    /// Only the right to read
     #[arg(long)]
     pub read_only: bool,
+    /// The rights of an administrator, in all stores
+    #[arg(long, group = "granted", conflicts_with = "read_only")]
+    pub admin: bool,
+    /// Reading everything in all stores, except for the cell's secrets
+    #[arg(long, group = "granted")]
+    pub reader: bool,
+}
+
+/// `bramah acl revoke`.
+#[derive(Debug, Args)]
+pub struct RevokeArgs {
+    /// The principal
+    #[arg(value_parser = input::principal)]
+    pub principal: Principal,
+    /// The rights.
+    #[command(flatten)]
+    pub flags: PrivilegeFlags,
+}
+
+/// `bramah acl apply`.
+#[derive(Debug, Args)]
+pub struct AclApplyArgs {
+    /// A file such as `bramah acl export` prints
+    #[arg(value_parser = parse_path())]
+    pub file: PathBuf,
+    /// Also take back the grants, and remove the quotas, that the file lacks
+    #[arg(long)]
+    pub prune: bool,
+    /// Only show the difference
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// `bramah acl grant`.
+#[derive(Debug, Args)]
+#[command(mut_group("granted", |group| group.required(true)))]
+pub struct GrantArgs {
+    /// The principal
+    #[arg(value_parser = input::principal)]
+    pub principal: Principal,
+    /// The rights.
+    #[command(flatten)]
+    pub flags: PrivilegeFlags,
+    /// File with a password, with which it can sign in to etcd's Auth. This enables that Auth
+    #[arg(long, requires = "of_etcd", value_name = "FILE", value_parser = parse_path())]
+    pub password_file: Option<PathBuf>,
     /// File with the cell's token key
     #[arg(long, env = "BRAMAH_KEY_FILE", value_name = "FILE", value_parser = parse_path())]
     pub key_file: Option<PathBuf>,
-    /// The file for the token. One that exists is kept [default: PRINCIPAL.token]
+    /// The file for the token. One whose token works is kept [default: PRINCIPAL.token]
     #[arg(long, value_name = "FILE", value_parser = parse_path())]
     pub out: Option<PathBuf>,
     /// How long the token is valid [default: no expiry]
@@ -155,7 +224,7 @@ pub enum TokenCommand {
 }
 
 /// An empty prefix would grant everything, and usually comes from a variable that is not set.
-fn granted(text: &str) -> Result<String, &'static str> {
+pub(crate) fn granted_name(text: &str) -> Result<String, &'static str> {
     match input::bare(text) {
         "" => Err("it is empty"),
         name if name.ends_with('*') => Err("write it without *, which would be a part of the name"),

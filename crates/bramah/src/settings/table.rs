@@ -309,7 +309,7 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Path,
         default: Default::Derived("tokens are rejected"),
         agreement: Agreement::Keys,
-        help: "File with the key that verifies client tokens: at least 32 random bytes, identical on every replica. The file must be readable only by its owner (chmod 600). If root owns it, it may also be group-readable, as Kubernetes secrets are. Without a key, tokens are rejected",
+        help: "File with the key that verifies client tokens: at least 32 random bytes, identical on every replica. The file must be readable only by its owner (chmod 600). If root owns it, it may also be group-readable, as Kubernetes secrets are. The replica reads it again every second. Without a key, tokens are rejected",
     },
     Setting {
         key: "token_keys",

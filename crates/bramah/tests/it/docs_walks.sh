@@ -212,12 +212,27 @@ walk_logging() {
 }
 
 walk_permissions() {
-    bramah token key cell.key
-    SETTINGS='token_key_file = "cell.key"' start_alone
-    bramah token create alice --key-file cell.key >alice.token
-    bramah --token-file alice.token acl init --admin alice
-    run sh-1
-    bramah acl set / --change-acl admins
+    needs openssl
+    bramah init --cell west --consul-port 8500 10.0.0.1
+    bramah server --config west/10.0.0.1/bramah.toml
+    . west/admin/env
+    wait_until serves
+    for number in 1 2 3 4 5; do run sh-$number; done
+    BRAMAH_TOKEN_FILE= bramah set --keys /service/a b --user patroni --password-file patroni.password
+    [[ $(bramah acl ls) != *bob* ]]
+    run sh-6
+    bramah --token-file shop.token counter incr /apps/shop/orders
+    block toml-1 >rights.toml
+    bramah acl apply rights.toml --prune
+    [[ $(bramah acl ls) == *carol@example.org* && $(bramah acl ls) != *shop* ]]
+
+    cp west/admin/admin.token old.token
+    for number in 7 8 9; do run sh-$number; done
+    wait_until eval '! serves --token-file old.token'
+    bramah set /acl/admins amdin
+    run sh-10
+    run sh-11
+    bramah set --keys /config/a b
 }
 
 walk_sessions() {

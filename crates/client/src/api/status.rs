@@ -110,6 +110,8 @@ pub struct ReplicaStatus {
     pub settings: BTreeMap<String, String>,
     /// Whether any node has ACL names; `None` from an older replica.
     pub uses_acls: Option<bool>,
+    /// Whether ACL files can include others.
+    pub uses_groups: bool,
 }
 
 /// The keys and sessions of Consul's API on one replica.
@@ -255,6 +257,7 @@ impl From<v1::StatusReply> for ReplicaStatus {
             notices: reply.notices.into_iter().map(Warning::from).collect(),
             settings: reply.settings.into_iter().map(|it| (it.key, it.value)).collect(),
             uses_acls: reply.uses_acls,
+            uses_groups: reply.uses_groups,
             consul: reply.consul.map(|it| ConsulStatus {
                 keys: it.keys,
                 sessions: it.sessions,

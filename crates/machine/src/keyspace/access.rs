@@ -2,6 +2,7 @@
 //!
 //! While etcd's Auth is enabled, its users and roles decide. Otherwise the keyspace is open to everybody, unless the
 //! cell has ACLs: then it is open only to the principals in the ACL [`ACL`]. A superuser may always do everything.
+//! In a cell with groups, administrators may do so too, and readers may read all keys.
 
 use serde::{Deserialize, Serialize};
 
@@ -24,39 +25,50 @@ pub struct Token {
     pub revision: u64,
 }
 
+/// What the cell's ACL files give a caller, besides the roles of etcd's Auth.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ByAcls {
+    Nothing,
+    Reading,
+    Everything,
+}
+
 /// What one caller may do with one state of the keyspace.
 #[derive(Clone, Copy, Debug)]
 pub struct Access<'a> {
     keyspace: &'a Keyspace,
     /// `None`: the caller may do everything.
     user: Option<(&'a str, Option<&'a User>)>,
+    /// It may read all keys, whatever its roles are.
+    is_reader: bool,
 }
 
 impl<'a> Access<'a> {
-    /// Without a token, the name of the principal is that of the user. `acls_allow` is asked only if Auth is disabled.
+    /// Without a token, the name of the principal is that of the user.
     pub(crate) fn of(
         keyspace: &'a Keyspace,
         principal: &'a Principal,
         token: Option<&'a Token>,
-        acls_allow: impl FnOnce() -> bool,
+        by_acls: ByAcls,
     ) -> Result<Access<'a>, Error> {
         let auth = &keyspace.auth;
-        let everything = Access { keyspace, user: None };
-        if principal.is_superuser() {
+        let everything = Access { keyspace, user: None, is_reader: false };
+        if principal.is_superuser() || by_acls == ByAcls::Everything {
             return Ok(everything);
         }
+        let is_reader = by_acls == ByAcls::Reading;
         if !auth.is_enabled {
-            return if acls_allow() { Ok(everything) } else { Err(Error::PermissionDenied) };
+            return permitted(is_reader).map(|()| Access { keyspace, user: Some(("", None)), is_reader });
         }
         let name = token.map_or(principal.name(), |token| &token.user);
         let user = auth.user(name).ok();
         match token {
-            None if name.is_empty() => Err(Error::UserEmpty),
+            None if name.is_empty() && !is_reader => Err(Error::UserEmpty),
             Some(token) if user.is_none_or(|user| user.password_revision > token.revision) => {
                 Err(Error::InvalidToken)
             }
             _ if user.is_some_and(|user| user.has_role(ROOT)) => Ok(everything),
-            _ => Ok(Access { keyspace, user: Some((name, user)) }),
+            _ => Ok(Access { keyspace, user: Some((name, user)), is_reader }),
         }
     }
 
@@ -77,7 +89,7 @@ impl<'a> Access<'a> {
 
     /// Refuses a caller that may not read all of a range.
     pub fn permit_read(&self, range: &KeyRange) -> Result<(), Error> {
-        permitted(self.covers(range, |grant| grant.read))
+        permitted(self.is_reader || self.covers(range, |grant| grant.read))
     }
 
     /// Refuses a caller that may not read all keys of a lease.
@@ -85,8 +97,15 @@ impl<'a> Access<'a> {
         self.keys_of(lease).try_for_each(|key| self.permit_read(&key))
     }
 
-    pub(super) fn permit_write(&self, range: &KeyRange) -> Result<(), Error> {
+    /// Refuses a caller that may not write all of a range.
+    #[doc(hidden)]
+    pub fn permit_write(&self, range: &KeyRange) -> Result<(), Error> {
         permitted(self.covers(range, |grant| grant.write))
+    }
+
+    /// Only its keys protect a lease, so a reader could otherwise end one that has none yet.
+    pub(super) fn permit_changing_leases(&self) -> Result<(), Error> {
+        permitted(!self.is_reader || self.user.is_some_and(|(_, user)| user.is_some()))
     }
 
     pub(super) fn permit_using_lease(&self, lease: i64) -> Result<(), Error> {
@@ -96,6 +115,12 @@ impl<'a> Access<'a> {
     /// Whether the caller may do everything, so that nothing needs to be checked.
     pub fn is_unlimited(&self) -> bool {
         self.user.is_none()
+    }
+
+    /// Whether the caller is an administrator or a reader of the cell, or has the role `root`.
+    #[doc(hidden)]
+    pub fn reads_everything(&self) -> bool {
+        self.is_unlimited() || self.is_reader
     }
 
     fn keys_of(&self, lease: i64) -> impl Iterator<Item = KeyRange> {

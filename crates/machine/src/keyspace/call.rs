@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::access::{Access, Token};
+use super::access::{Access, ByAcls, Token};
 use super::auth::AuthChange;
 use super::error::Error;
 use super::leases::{LEASE_BYTES, MAX_TTL};
@@ -124,7 +124,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) principal: &'a Principal,
     /// The token that proves the principal was revoked.
     pub(crate) is_revoked: bool,
-    pub(crate) acls_allow: bool,
+    pub(crate) by_acls: ByAcls,
     pub(crate) sharing: Sharing<'a>,
     /// The phase of a move from etcd.
     pub(crate) moving: Option<Phase>,
@@ -184,11 +184,14 @@ impl Operation {
         match self {
             Operation::Step(step) => step.permit(access),
             Operation::Txn(txn) => txn.permit(access),
-            Operation::Renew(id) | Operation::Revoke(id) => access.permit_using_lease(*id),
+            Operation::Renew(id) | Operation::Revoke(id) => {
+                access.permit_changing_leases().and_then(|()| access.permit_using_lease(*id))
+            }
+            Operation::Grant { .. } => access.permit_changing_leases(),
             Operation::Compact(_) | Operation::Auth(_) | Operation::Alarm(..) | Operation::Import(..) => {
                 access.permit_administration()
             }
-            Operation::Grant { .. } | Operation::SetTokenKey(_) | Operation::Upkeep { .. } => Ok(()),
+            Operation::SetTokenKey(_) | Operation::Upkeep { .. } => Ok(()),
         }
     }
 }
@@ -282,7 +285,7 @@ impl Keyspace {
         token: Option<&Token>,
         around: &Surroundings<'_>,
     ) -> Result<(), Error> {
-        let caller = || Access::of(self, around.principal, token, || around.acls_allow);
+        let caller = || Access::of(self, around.principal, token, around.by_acls);
         let shared = self.respect_other_cells(operation, &around.sharing);
         let is_corrupt = self.alarms.iter().any(|alarm| alarm.is_corruption);
         match operation {

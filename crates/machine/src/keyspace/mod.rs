@@ -31,6 +31,7 @@ mod tests;
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use access::ByAcls;
 pub use access::{ACL, Access, Token};
 pub use auth::{Auth, AuthChange, Grant, MAX_NAME_BYTES, ROOT, Role, User};
 pub use call::{Call, Effects, ImportStep, Operation, Origin};

@@ -3,6 +3,7 @@
 mod model;
 mod rules;
 mod formats;
+mod groups;
 
 use bytes::Bytes;
 

@@ -10,7 +10,12 @@ use crate::names::path::Path;
 /// The directory of the ACL files.
 pub(crate) const ACL_DIRECTORY: &str = "/acl";
 /// The line of an ACL file that stands for everybody.
-pub(crate) const EVERYBODY: &str = "*";
+pub const EVERYBODY: &str = "*";
+
+/// The ACL of those who decide about access and members.
+pub const ADMINS: &str = "admins";
+/// In a cell with groups, the ACL of those who may read everything but its secrets.
+pub const READERS: &str = "cell-readers";
 /// No other principal has a name that begins with `#`: see [`Principal::named`].
 const SUPERUSER: &str = "#superuser";
 /// Maximum length of a principal's name in bytes.

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 
+use super::groups::uses_groups;
+use super::refusals::NameUse;
 use super::{Permissions, READ};
 use crate::consul::{ROOT, folder_of};
 use crate::keyspace::KeyRange;
 use crate::names::path::Path;
-use crate::names::principal::{Principal, Right};
+use crate::names::principal::{Principal, READERS, Right};
 use crate::names::scope::Scope;
 use crate::names::store::Store;
 use crate::results::stat::NodeKind;
@@ -26,6 +28,7 @@ pub struct Entitlement {
     node: Option<Path>,
 }
 
+const ALL_KEYS: &str = "*";
 const RIGHTS: [Right; 3] = [Right::Read, Right::Write, Right::ChangeAcl];
 
 impl Entitlement {
@@ -35,7 +38,7 @@ impl Entitlement {
     }
 
     fn of_all_keys(has_all_rights: bool) -> Entitlement {
-        Entitlement::new("*".to_owned(), [has_all_rights; 3], None)
+        Entitlement::new(ALL_KEYS.to_owned(), [has_all_rights; 3], None)
     }
 }
 
@@ -61,6 +64,18 @@ pub fn may_learn(state: &State, administrator: &Principal, entitlement: &Entitle
             Some(node) => node.parent().is_none_or(|directory| permissions.permit(&directory, READ).is_ok()),
             None => entitlement.rights.is_empty() || state.permit_import(administrator, None).is_ok(),
         }
+}
+
+/// Whether a principal may learn of one of its own entitlements. One without rights may name a node that is hidden from it.
+pub fn may_learn_own(state: &State, principal: &Principal, entitlement: &Entitlement) -> bool {
+    let node = entitlement.node.as_ref().and_then(|path| Some((path, state.node(path)?)));
+    entitlement.part == ALL_KEYS
+        || node.is_none_or(|(path, node)| state.permissions(principal).knows(path, node, NameUse::Otherwise))
+}
+
+/// Whether a principal is an administrator of a cell in which not everybody is one.
+pub fn manages_cell(state: &State, principal: &Principal) -> bool {
+    state.permissions(principal).manages(&Path::root())
 }
 
 impl Permissions<'_> {
@@ -97,10 +112,17 @@ impl Permissions<'_> {
         let auth = self.state.keyspace.auth();
         let user = auth.user(self.principal.name()).ok().filter(|_| auth.is_enabled() && !is_unlimited);
         let roles = user.into_iter().flat_map(|user| &user.roles).filter_map(|name| auth.role(name).ok());
-        let granted = roles
-            .flat_map(|role| &role.grants)
-            .map(|grant| Entitlement::new(describe(&grant.range), [grant.read, grant.write, false], None));
-        std::iter::once(Entitlement::of_all_keys(is_unlimited)).chain(granted).collect()
+        let granted = roles.flat_map(|role| &role.grants).map(|grant| {
+            Entitlement::new(describe_keys(&grant.range), [grant.read, grant.write, false], None)
+        });
+        let is_reader =
+            uses_groups(self.state) && self.state.tree.acls.allows(self.principal, READERS, self.state.rules);
+        let of_all = Entitlement::new(
+            ALL_KEYS.to_owned(),
+            [is_unlimited || is_reader, is_unlimited, is_unlimited],
+            None,
+        );
+        std::iter::once(of_all).chain(granted).collect()
     }
 
     fn in_consul(self) -> Vec<Entitlement> {
@@ -119,15 +141,18 @@ impl Permissions<'_> {
             let part = format!("{}/*", folder_of(&path)?);
             (on_directory(&path.parent()?)? != rights).then(|| Entitlement::new(part, rights, Some(&path)))
         });
-        std::iter::once(Entitlement::new("*".to_owned(), on_root, Some(&root))).chain(exceptions).collect()
+        std::iter::once(Entitlement::new(ALL_KEYS.to_owned(), on_root, Some(&root)))
+            .chain(exceptions)
+            .collect()
     }
 }
 
-fn describe(range: &KeyRange) -> String {
+/// A range of keys for people, such as `/app/*`.
+pub fn describe_keys(range: &KeyRange) -> String {
     let text = |key: &Bytes| String::from_utf8_lossy(key).escape_debug().to_string();
     let start = text(&range.start);
-    if *range == KeyRange::prefix(Bytes::new()) {
-        "*".to_owned()
+    if range.is_open() && matches!(*range.start, [] | [0]) {
+        ALL_KEYS.to_owned()
     } else if *range == KeyRange::prefix(range.start.clone()) {
         format!("{start}*")
     } else if range.is_key() {

@@ -1,14 +1,14 @@
 //! The ACLs with which a closed cell begins (guarantee A-10).
 
+use super::groups::{ADMINS_AND_READERS, SECRET_DIRECTORIES, uses_groups};
 use crate::command::{Command, CreateDirectory, Guard, Request, SetAcl, SetContents, Txn, TxnOperation};
 use crate::names::path::Path;
-use crate::names::principal::{ACL_DIRECTORY, AclNames, Principal};
+use crate::names::principal::{ACL_DIRECTORY, ADMINS, AclNames, Principal, READERS};
 use crate::sessions::session::Identity;
 use crate::state::State;
+use crate::tree::acl_text::AclLine;
 use crate::{consul, keyspace};
 
-/// The ACL of those who decide about access and members.
-pub const ADMINS: &str = "admins";
 /// The ACL of those who may change the nodes of Consul's catalog.
 pub const AGENTS: &str = "agents";
 /// The ACL of those who may look up services.
@@ -23,7 +23,7 @@ pub fn is_blank(state: &State) -> bool {
 }
 
 /// The request that leaves all three stores of a blank cell to one administrator. A second one changes nothing.
-pub fn closing(administrator: &Principal) -> Request {
+pub fn closing(state: &State, administrator: &Principal) -> Request {
     let file = |acl: &str| Path::internal(&format!("{ACL_DIRECTORY}/{acl}"));
     let list = |acl: &str, contents: String| {
         TxnOperation::SetContents(SetContents {
@@ -41,17 +41,28 @@ pub fn closing(administrator: &Principal) -> Request {
         TxnOperation::SetAcl(SetAcl { path, names, if_generation: None })
     };
     let name = administrator.name();
+    let has_groups = uses_groups(state);
+    let include = |acl: &str| format!("{}\n", AclLine::Include(acl.to_owned()));
+    let admins = if has_groups { include(ADMINS) } else { format!("{name}\n") };
+    let admins_and_readers = if has_groups { include(ADMINS) + &include(READERS) } else { admins.clone() };
+    let read = if has_groups { ADMINS_AND_READERS } else { ADMINS };
     let mut then = vec![
         list(ADMINS, format!("{name}\n")),
-        protect(file(ADMINS), ADMINS, ADMINS),
-        protect(Path::internal(ACL_DIRECTORY), ADMINS, ADMINS),
-        protect(Path::root(), ADMINS, ADMINS),
+        protect(file(ADMINS), read, ADMINS),
+        protect(Path::internal(ACL_DIRECTORY), read, ADMINS),
+        protect(Path::root(), read, ADMINS),
         // The following nodes inherit these names.
-        list(keyspace::ACL, format!("{name}\n")),
-        list(DISCOVERY, format!("{name}\n")),
-        list(AGENTS, format!("{name}\n{AGENT}\n")),
+        list(keyspace::ACL, admins.clone()),
+        list(DISCOVERY, admins_and_readers.clone()),
+        list(AGENTS, format!("{admins}{AGENT}\n")),
         create(consul::ROOT),
     ];
+    if has_groups {
+        then.extend([list(READERS, String::new()), list(ADMINS_AND_READERS, admins_and_readers)]);
+        for path in SECRET_DIRECTORIES {
+            then.extend([create(path), protect(Path::internal(path), ADMINS, ADMINS)]);
+        }
+    }
     for (path, read, write) in [
         ("/services", DISCOVERY, ADMINS),
         ("/services/.nodes", DISCOVERY, AGENTS),

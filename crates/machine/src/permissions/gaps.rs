@@ -20,6 +20,11 @@ pub fn is_open_to_anonymous(state: &State, store: Store) -> bool {
             .any(|right| right != Right::Read)
 }
 
+/// The ACLs that include more files, or more deeply, than counts.
+pub fn overlong_acls(state: &State) -> impl Iterator<Item = &str> {
+    state.tree.acls.cut()
+}
+
 /// Whether a store has data that only a superuser can use, because the node with its ACLs is missing.
 pub fn is_shut(state: &State, store: Store) -> bool {
     state.uses_acls()

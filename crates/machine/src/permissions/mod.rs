@@ -8,6 +8,7 @@
 //! Nothing here changes the state, or authenticates a caller.
 
 pub(crate) mod acl_names;
+pub(crate) mod groups;
 pub(crate) mod ownership;
 mod refusals;
 mod lockout;
@@ -16,6 +17,8 @@ mod reading;
 pub(crate) mod audit;
 pub(crate) mod gaps;
 pub(crate) mod closed_cell;
+#[cfg(test)]
+mod group_tests;
 #[cfg(test)]
 mod tests;
 
@@ -36,6 +39,8 @@ pub struct Permissions<'a> {
     /// Whether the newest rules apply. For reads, they always do. For commands, the cell must have the rule
     /// `hides_nodes_in_refusals`, because all replicas must reach the same outcome.
     newest: bool,
+    /// Whether a refusal names the path that was asked for. As for `newest`, only commands depend on the cell version.
+    refuses_asked_paths: bool,
 }
 
 /// The right that is needed for a name.
@@ -78,13 +83,18 @@ impl State {
 
     /// What a principal may see of this state.
     pub fn permissions<'a>(&'a self, principal: &'a Principal) -> Permissions<'a> {
-        Permissions { state: self, principal, newest: true }
+        Permissions { state: self, principal, newest: true, refuses_asked_paths: true }
     }
 
     /// What a principal may do with this state by a command. All replicas of the cell must decide this in the
     /// same way.
     pub(crate) fn permissions_of_command<'a>(&'a self, principal: &'a Principal) -> Permissions<'a> {
-        Permissions { state: self, principal, newest: self.rules.hides_nodes_in_refusals() }
+        Permissions {
+            state: self,
+            principal,
+            newest: self.rules.hides_nodes_in_refusals(),
+            refuses_asked_paths: self.rules.refuses_asked_paths(),
+        }
     }
 }
 

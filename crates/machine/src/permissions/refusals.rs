@@ -20,11 +20,16 @@ pub(super) enum NameUse {
 
 impl Permissions<'_> {
     /// The refusal for a principal that lacks a right on a name that it gave. If it may not know whether the
-    /// node exists, the refusal is about the nearest directory that it may know, and so is the same in both
+    /// node exists, the refusal has the ACL of the nearest directory that it may know, and so is the same in both
     /// cases.
     pub(super) fn not_permitted(&self, path: &Path, right: Right) -> Refusal {
         let name_use = if right == Right::Write { NameUse::ToWrite } else { NameUse::Otherwise };
-        self.refuse(path, right, name_use)
+        match self.refuse(path, right, name_use) {
+            Refusal::NotPermitted { principal, acl, .. } if self.refuses_asked_paths => {
+                Refusal::NotPermitted { path: path.clone(), right, principal, acl }
+            }
+            refusal => refusal,
+        }
     }
 
     /// The refusal for a principal that lacks a right on a node that it did not name.

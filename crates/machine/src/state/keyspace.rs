@@ -4,11 +4,11 @@ use super::State;
 use super::moving::in_charge;
 use crate::keyspace::link::InCharge;
 use crate::keyspace::{
-    ACL, Access, Call, DEFAULT_QUOTA_BYTES, Effects, Error, ImportStep, Keyspace, Operation, Sharing,
+    ACL, Access, ByAcls, Call, DEFAULT_QUOTA_BYTES, Effects, Error, ImportStep, Keyspace, Operation, Sharing,
     Surroundings, Token,
 };
 use crate::names::path::Path;
-use crate::names::principal::Principal;
+use crate::names::principal::{ADMINS, Principal, READERS};
 use crate::names::scope::Scope;
 use crate::results::notice::{Cause, Embargo, Notice};
 use crate::results::outcome::Refusal;
@@ -67,7 +67,7 @@ impl State {
         if self.keyspace.is_importing() || in_charge(self) == InCharge::Nobody {
             return Err(Error::Importing);
         }
-        Access::of(&self.keyspace, principal, token, || self.acls_open_keyspace(principal))
+        Access::of(&self.keyspace, principal, token, self.keyspace_by_acls(principal, token))
     }
 
     /// Refuses a caller that may not take a step of an import.
@@ -76,13 +76,15 @@ impl State {
     /// As the step itself would.
     #[doc(hidden)]
     pub fn permit_import(&self, principal: &Principal, token: Option<&Token>) -> Result<(), Error> {
-        Access::of(&self.keyspace, principal, token, || self.acls_open_keyspace(principal))?
+        Access::of(&self.keyspace, principal, token, self.keyspace_by_acls(principal, token))?
             .permit_administration()
     }
 
     /// Whether every caller may do everything with the keyspace.
     pub fn keyspace_is_open(&self) -> bool {
-        self.keyspace_access(&Principal::anonymous(), None).is_ok()
+        let anybody = Principal::anonymous();
+        !self.keyspace.auth().is_enabled()
+            && self.keyspace_access(&anybody, None).is_ok_and(|it| it.is_unlimited())
     }
 
     /// Maximum of [`Keyspace::bytes`]: the part of the root's quota and of the capacity that the tree does not use.
@@ -106,8 +108,21 @@ impl State {
         self.hold_history();
     }
 
-    fn acls_open_keyspace(&self, principal: &Principal) -> bool {
-        !self.uses_acls() || self.tree.acls.allows(principal, ACL, self.rules)
+    fn keyspace_by_acls(&self, principal: &Principal, token: Option<&Token>) -> ByAcls {
+        let has_auth = self.keyspace.auth().is_enabled();
+        let is_in = |acl| self.tree.acls.allows(principal, acl, self.rules);
+        if !has_auth && (!self.uses_acls() || is_in(ACL)) {
+            return ByAcls::Everything;
+        }
+        // Whoever has signed in is that user of etcd, and has only its roles, even if a principal has the same name.
+        if !self.tree.acls.uses_groups() || (has_auth && token.is_some()) {
+            return ByAcls::Nothing;
+        }
+        match () {
+            () if is_in(ADMINS) => ByAcls::Everything,
+            () if is_in(READERS) => ByAcls::Reading,
+            () => ByAcls::Nothing,
+        }
     }
 
     /// Except for a renewal, the reply says only that the call has arrived. Its result goes into the effects.
@@ -127,7 +142,7 @@ impl State {
         let around = Surroundings {
             principal,
             is_revoked,
-            acls_allow: self.acls_open_keyspace(principal),
+            by_acls: self.keyspace_by_acls(principal, call.token.as_ref()),
             sharing: Sharing {
                 rules: self.rules,
                 mirrors: &self.mirrors,

@@ -287,6 +287,12 @@ impl State {
         self.tree.nodes.iter().filter(|(path, _)| !path.is_internal()).map(|(path, node)| (path, &**node))
     }
 
+    /// The nodes in a directory, in the order of their names. This checks no permission.
+    #[doc(hidden)]
+    pub fn children(&self, directory: &Path) -> impl Iterator<Item = (&Path, &Node)> + use<'_> {
+        self.tree.children(directory.clone()).map(|(path, node)| (path, &**node))
+    }
+
     /// A node, if it exists.
     pub fn node(&self, path: &Path) -> Option<&Node> {
         self.tree.nodes.get(path).map(|node| &**node)

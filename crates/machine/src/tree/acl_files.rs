@@ -1,7 +1,7 @@
 //! The principals of each ACL. The files in `/acl` are parsed when they change, and not for each node that
 //! they govern.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,7 +10,8 @@ use imbl::OrdMap;
 use crate::names::path::Path;
 use crate::names::principal::{ACL_DIRECTORY, EVERYBODY, Principal};
 use crate::rules::Rules;
-use crate::tree::acl_text::{for_each_name, lists_anybody, text_lines};
+use crate::tree::acl_includes::{Includes, Reach};
+use crate::tree::acl_text::{AclLine, for_each_name, lists_anybody, text_lines};
 use crate::tree::node::Kind;
 
 /// The file in `/acl` whose lines begin with the ids of revoked tokens.
@@ -25,6 +26,8 @@ struct AclFile {
     /// Further names that the file lists under the rules of version 2, sorted: see [`for_each_name`].
     more: Vec<Box<str>>,
     lists_anybody: bool,
+    /// Whether one of the `lines` is `*`. Most checks then need only one search.
+    has_line_for_everybody: bool,
     /// For [`REVOKED_TOKENS`], the ids in it, sorted.
     tokens: Vec<u128>,
     /// For [`REVOKED_TOKENS`], the least generation that the tokens of a principal must have.
@@ -52,6 +55,7 @@ impl AclFile {
             lines,
             more: Vec::new(),
             lists_anybody,
+            has_line_for_everybody: false,
             tokens: Vec::new(),
             generations: BTreeMap::new(),
         };
@@ -63,13 +67,15 @@ impl AclFile {
         });
         more.sort_unstable();
         file.more = more;
+        file.has_line_for_everybody = file.has_line(EVERYBODY);
         file
     }
 
-    fn has(&self, name: &str, rules: Rules) -> bool {
-        self.has_line(name)
-            || (rules.reads_acl_files_as_text()
-                && self.more.binary_search_by(|more| (**more).cmp(name)).is_ok())
+    fn allows(&self, name: &str, rules: Rules) -> bool {
+        let has_more = |name: &str| self.more.binary_search_by(|more| (**more).cmp(name)).is_ok();
+        self.has_line_for_everybody
+            || self.has_line(name)
+            || (rules.reads_acl_files_as_text() && (has_more(EVERYBODY) || has_more(name)))
     }
 
     fn has_line(&self, line: &str) -> bool {
@@ -81,54 +87,123 @@ fn text(contents: &Bytes, (from, to): (u32, u32)) -> &[u8] {
     &contents[from as usize..to as usize]
 }
 
-/// All files in `/acl`, by name.
+/// A file with those that it includes. They are looked up when one of them changes, so a check follows no `#include`.
+#[derive(Clone, Debug)]
+struct Acl {
+    own: Arc<AclFile>,
+    included: Arc<[Arc<AclFile>]>,
+    /// It includes too many files, or too deeply, so that some of them do not count.
+    is_cut: bool,
+}
+
+impl Acl {
+    fn files(&self) -> impl Iterator<Item = &Arc<AclFile>> {
+        std::iter::once(&self.own).chain(&*self.included)
+    }
+}
+
+/// All files in `/acl`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AclFiles(OrdMap<Arc<str>, Arc<AclFile>>);
+pub(crate) struct AclFiles {
+    by_name: OrdMap<Arc<str>, Acl>,
+    includes: Includes,
+    uses_groups: bool,
+}
 
 impl AclFiles {
     /// A node was created or written.
     pub(crate) fn wrote(&mut self, path: &Path, kind: &Kind) {
-        if let (Some(name), Kind::File(file)) = (name(path), kind) {
-            let mut read = AclFile::read(file.contents());
-            if name == REVOKED_TOKENS {
-                read.tokens = token_ids(file.contents());
-                read.generations = generations(file.contents());
-            }
-            self.0.insert(Arc::from(name), Arc::new(read));
+        let (Some(name), Kind::File(file)) = (name(path), kind) else { return };
+        let mut read = AclFile::read(file.contents());
+        if name == REVOKED_TOKENS {
+            read.tokens = token_ids(file.contents());
+            read.generations = generations(file.contents());
         }
+        let name = Arc::from(name);
+        let included = AclLine::all_in(file.contents()).filter_map(|line| match line {
+            AclLine::Include(acl) => Some(Arc::from(acl)),
+            AclLine::Name(_) => None,
+        });
+        self.includes.set(&name, included);
+        let acl = Acl { own: Arc::new(read), included: Arc::default(), is_cut: false };
+        self.by_name.insert(Arc::clone(&name), acl);
+        self.follow_change(&name);
     }
 
     /// A node was deleted.
     pub(crate) fn removed(&mut self, path: &Path) {
-        if let Some(name) = name(path) {
-            self.0.remove(name);
+        if let Some((name, _)) = name(path).and_then(|name| self.by_name.remove_with_key(name)) {
+            self.includes.set(&name, std::iter::empty());
+            self.follow_change(&name);
+        }
+    }
+
+    /// Whether `#include` lines count.
+    pub(crate) fn uses_groups(&self) -> bool {
+        self.uses_groups
+    }
+
+    pub(crate) fn enable_groups(&mut self) {
+        if !std::mem::replace(&mut self.uses_groups, true) {
+            self.by_name.clone().keys().for_each(|name| self.resolve(name));
+        }
+    }
+
+    /// The first ACL with an `#include` line, whether or not that counts.
+    pub(crate) fn first_includer(&self) -> Option<&str> {
+        self.includes.first_includer()
+    }
+
+    fn follow_change(&mut self, name: &Arc<str>) {
+        if self.uses_groups {
+            self.resolve(name);
+            self.includes.dependents_of(name).iter().for_each(|dependent| self.resolve(dependent));
+        }
+    }
+
+    fn resolve(&mut self, name: &Arc<str>) {
+        let Reach { names, is_cut } = self.includes.included_by(name);
+        let included =
+            names.iter().filter_map(|name| Some(Arc::clone(&self.by_name.get(name)?.own))).collect();
+        if let Some(acl) = self.by_name.get_mut(name) {
+            acl.included = included;
+            acl.is_cut = is_cut;
         }
     }
 
     /// Whether an ACL lists a principal. An ACL without a file allows nobody.
     pub(crate) fn allows(&self, principal: &Principal, acl: &str, rules: Rules) -> bool {
-        let known = !principal.name().is_empty();
-        let allows =
-            |file: &Arc<AclFile>| file.has(EVERYBODY, rules) || (known && file.has(principal.name(), rules));
-        self.0.get(acl).is_some_and(allows)
+        self.by_name.get(acl).is_some_and(|acl| acl.files().any(|file| file.allows(principal.name(), rules)))
     }
 
     pub(crate) fn is_revoked(&self, token: &[u8; 16]) -> bool {
-        let file = self.0.get(REVOKED_TOKENS);
-        file.is_some_and(|file| file.tokens.binary_search(&u128::from_be_bytes(*token)).is_ok())
+        let list = self.by_name.get(REVOKED_TOKENS);
+        list.is_some_and(|list| list.own.tokens.binary_search(&u128::from_be_bytes(*token)).is_ok())
     }
 
     pub(crate) fn token_generation(&self, principal: &Principal) -> u64 {
-        self.0
-            .get(REVOKED_TOKENS)
-            .and_then(|file| file.generations.get(principal.name()))
-            .copied()
-            .unwrap_or(0)
+        let list = self.by_name.get(REVOKED_TOKENS);
+        list.and_then(|list| list.own.generations.get(principal.name())).copied().unwrap_or(0)
     }
 
     /// Whether an ACL lists any principal at all.
     pub(crate) fn lists_anybody(&self, acl: &str) -> bool {
-        self.0.get(acl).is_some_and(|file| file.lists_anybody)
+        self.by_name.get(acl).is_some_and(|acl| acl.files().any(|file| file.lists_anybody))
+    }
+
+    /// The names that an ACL lists, also through other files.
+    pub(crate) fn members(&self, acl: &str) -> BTreeSet<String> {
+        let files = self.by_name.get(acl).into_iter().flat_map(Acl::files);
+        let names = files.flat_map(|file| AclLine::all_in(&file.contents)).filter_map(|line| match line {
+            AclLine::Name(name) => Some(name),
+            AclLine::Include(_) => None,
+        });
+        names.collect()
+    }
+
+    /// The ACLs for which some included files do not count.
+    pub(crate) fn cut(&self) -> impl Iterator<Item = &str> {
+        self.by_name.iter().filter(|(_, acl)| acl.is_cut).map(|(name, _)| &**name)
     }
 }
 
@@ -222,7 +297,7 @@ mod tests {
     fn a_file_is_parsed_only_when_it_changes() {
         let mut cell = Cell::with(&["/acl"]);
         cell.run(set("/acl/team", "ann")).unwrap();
-        Arc::make_mut(cell.state.tree.acls.0.get_mut("team").unwrap()).lines.clear();
+        Arc::make_mut(&mut cell.state.tree.acls.by_name.get_mut("team").unwrap().own).lines.clear();
         assert!(!allows(&cell.state, "team", "ann"));
         cell.run(set("/acl/team", "ann")).unwrap();
         assert!(allows(&cell.state, "team", "ann"));

@@ -1,12 +1,55 @@
 //! Parses an ACL file: one principal on each line, in the encoding of any editor.
 
 use std::borrow::Cow;
+use std::fmt;
+
+use crate::names::principal::ACL_DIRECTORY;
 
 /// Some editors write this in front of a text.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The line ends of all systems.
 const LINE_ENDS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
+
+/// A line that begins with this stands for the principals of another ACL. No principal's name can begin like that.
+const INCLUDE: &str = "#include";
+
+/// What a line of an ACL file stands for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(clippy::exhaustive_enums, reason = "internal; a tool must handle each kind of line")]
+pub enum AclLine {
+    /// A principal, or `*`.
+    Name(String),
+    /// The principals of the ACL with this name. Unless the cell has groups, the line is a comment.
+    Include(String),
+}
+
+impl AclLine {
+    /// Parses one of the [`text_lines`]. `None` for a comment.
+    pub fn parse(line: &str) -> Option<AclLine> {
+        let Some(rest) = line.strip_prefix(INCLUDE).filter(|rest| rest.starts_with(char::is_whitespace))
+        else {
+            return (!line.starts_with('#')).then(|| AclLine::Name(without_comment(line).to_owned()));
+        };
+        let acl = without_comment(rest);
+        let acl = acl.strip_prefix(ACL_DIRECTORY).and_then(|rest| rest.strip_prefix('/')).unwrap_or(acl);
+        (!acl.is_empty()).then(|| AclLine::Include(acl.to_owned()))
+    }
+
+    /// The lines of a file, without its comments.
+    pub fn all_in(contents: &[u8]) -> impl Iterator<Item = AclLine> + use<> {
+        text_lines(contents).into_iter().filter_map(|line| AclLine::parse(&line))
+    }
+}
+
+impl fmt::Display for AclLine {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            AclLine::Name(name) => formatter.write_str(name),
+            AclLine::Include(acl) => write!(formatter, "{INCLUDE} {acl}"),
+        }
+    }
+}
 
 /// Whether a file lists any principal at all.
 pub(crate) fn lists_anybody(contents: &[u8]) -> bool {
@@ -31,12 +74,16 @@ pub(crate) fn for_each_name(contents: &[u8], mut take: impl FnMut(&str)) {
             continue;
         }
         take(line);
-        let is_comment =
-            |&(at, char): &(usize, char)| char == '#' && line[..at].ends_with(char::is_whitespace);
-        if let Some((at, _)) = line.char_indices().find(is_comment) {
-            take(bare(&line[..at]));
+        let name = without_comment(line);
+        if name != line {
+            take(name);
         }
     }
+}
+
+fn without_comment(line: &str) -> &str {
+    let is_comment = |&(at, char): &(usize, char)| char == '#' && line[..at].ends_with(char::is_whitespace);
+    bare(line.char_indices().find(is_comment).map_or(line, |(at, _)| &line[..at]))
 }
 
 /// Splits text from any editor into lines, trims surrounding whitespace, and skips empty lines.
@@ -116,6 +163,13 @@ mod tests {
             ["jos\u{e9}\t# caf\u{e9} # 2", "jos\u{e9}"]
         );
         assert_eq!(names(b"andr\xe9\nann # and Andr\xe9"), ["ann"], "neither UTF-8 nor UTF-16");
+    }
+
+    #[test]
+    fn only_a_whole_word_at_the_start_includes() {
+        let text = "#include ops\r\n  #include\t/acl/read:my files # why\n# include a\n#includes b\n#include\n#include # c\nann #include d";
+        let lines = Vec::from_iter(AclLine::all_in(text.as_bytes()).map(|line| line.to_string()));
+        assert_eq!(lines, ["#include ops", "#include read:my files", "ann"]);
     }
 
     /// Whatever the bytes: the names in them that can be somebody's are read again as they are.

@@ -5,6 +5,7 @@
 
 pub(crate) mod node;
 pub(crate) mod acl_text;
+pub(crate) mod acl_includes;
 pub(crate) mod acl_files;
 pub(crate) mod quota;
 mod queue_reserve;

@@ -78,7 +78,7 @@ fn query(call: Call, is_list: bool) -> Answering {
 
 fn get(Scene { call, table, rights, .. }: Scene<'_>) -> Result<Answer> {
     match table.keys.get(call.name()) {
-        _ if !rights.may(call.name(), Right::Read) => Err(failures::denied_key("read", call.name())),
+        _ if !rights.may(call.name(), Right::Read) => Err(failures::denied_key(Right::Read, call.name())),
         None => Ok(Answer::default().with(StatusCode::NOT_FOUND)),
         Some(entry) if call.target.has("raw") => Ok(Answer::text(entry.value.clone())),
         Some(entry) => Ok(Answer::json([shapes::entry(call.name(), entry, true)])),

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bramah_consul::fields::{self, Fields, undecodable};
-use bramah_consul::problem::{Kind, Result, invalid, unsupported};
+use bramah_consul::problem::{Kind, Problem, Result, invalid, unsupported};
 use bramah_consul::registrations::refuse_tenants;
+use bramah_machine::Right;
 use bramah_machine::internal::consul::{Error, MAX_STEPS, Operation, Reply, Rights, Step, Uuid, Verb};
 use http::StatusCode;
 use serde_json::Value;
@@ -30,7 +31,7 @@ pub(super) async fn apply(call: &Arc<Call>) -> Result<Answer> {
     for (at, operation) in operations.iter().enumerate() {
         match permitted_step(call, operation).await {
             Err(problem) if matches!(problem.kind, Kind::Refused | Kind::Denied) => {
-                refused.push((at, problem.text))
+                refused.push((at, text_of(call, problem)))
             }
             step => steps.push(step?),
         }
@@ -137,6 +138,10 @@ fn answer(call: &Call, steps: &[Step], applied: Applied) -> Result<Answer> {
     })
 }
 
+fn text_of(call: &Call, problem: Problem) -> String {
+    failures::explained(&call.consul.front, &call.caller.identity.principal, problem).text
+}
+
 fn conflict(failed: Vec<(usize, String)>) -> Answer {
     let errors = Vec::from_iter(failed.into_iter().map(|(at, what)| object! { "OpIndex": at, "What": what }));
     Answer::json(object! { "Results": (), "Errors": errors }).with(StatusCode::CONFLICT)
@@ -151,6 +156,11 @@ fn explain(call: &Call, Step { verb, key, .. }: &Step, error: Error) -> String {
             return format!("failed to lock key {key:?} due to lock delay{cause}");
         }
         Error::NoSession(NO_SESSION) => return "missing session".to_owned(),
+        Error::Denied
+            if matches!(verb, Verb::Get | Verb::GetOrEmpty | Verb::CheckIndex(_) | Verb::CheckNotExists) =>
+        {
+            return text_of(call, failures::denied_key(Right::Read, key));
+        }
         error => return failures::of_table(error).text,
     };
     let text = |id: Option<Uuid>| id.map(|id| id.to_string()).unwrap_or_default();

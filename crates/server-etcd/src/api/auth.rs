@@ -23,9 +23,6 @@ const HASHING_LIMIT: Duration = Duration::from_secs(60);
 /// bcrypt would ignore further bytes.
 const MAX_PASSWORD_BYTES: usize = 72;
 
-const NO_PASSWORD: Status =
-    Status::of(Code::Unknown, "auth: authentication failed, password was given for no password user");
-
 /// Far more than the longest name, and the 72 bytes of a password that count.
 const MAX_CREDENTIALS_BYTES: usize = 16 << 10;
 
@@ -90,7 +87,8 @@ impl Handler {
         if !auth.is_enabled() {
             return Err(Status::AUTH_NOT_ENABLED);
         }
-        let hash = auth.user(&name).map_err(|_| Status::AUTH_FAILED)?.password.clone().ok_or(NO_PASSWORD)?;
+        let hash =
+            auth.user(&name).map_err(|_| Status::AUTH_FAILED)?.password.clone().ok_or(Status::NO_PASSWORD)?;
         let verify = move |_: &_| matches(&password, &hash);
         if !self.etcd.hashing.run(self.cell(), Instant::now() + HASHING_LIMIT, verify).await? {
             return Err(Status::AUTH_FAILED);

@@ -6,8 +6,10 @@ use std::task::Poll;
 use bramah_etcd::pb::watch_create_request::FilterType;
 use bramah_etcd::pb::watch_request::RequestUnion;
 use bramah_etcd::{Code, Status, pb};
-use bramah_machine::keyspace::KeyRange;
+use bramah_machine::Right;
+use bramah_machine::keyspace::{Error, KeyRange};
 use bramah_server_front::admission::{Charge, NoMemory, Revocable};
+use bramah_server_front::denial::Denial;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
@@ -80,6 +82,9 @@ impl Handler {
             let range = KeyRange { start: create.key.clone(), end: create.range_end.clone() };
             if self.look(|_, access| access.permit_read(&range)).is_err() {
                 Box::pin(self.etcd.barrier()).await?;
+                if self.look(|_, access| access.permit_read(&range)) == Err(Error::PermissionDenied.into()) {
+                    self.note(&Denial::of_etcd_keys(&range, Right::Read));
+                }
             }
         }
         Ok(request)

@@ -39,14 +39,19 @@ impl Etcd {
                 Method::LeaseKeepAlive => return Ok(handler.keep_alive(requests)),
                 _ => requests.only(self.options.max_request_bytes).await?,
             };
-            match method {
+            let asked = request.clone();
+            let answer = match method {
                 Method::Range => handler.range(decode(request)?).await,
                 Method::Put => handler.step(translate::put(decode(request)?)?).await,
                 Method::DeleteRange => handler.step(translate::delete(decode(request)?)?).await,
                 Method::Txn => handler.txn(decode(request)?).await,
                 // Boxed, so that the future of the frequent calls stays small.
                 _ => Box::pin(handler.rare_call(method, request)).await,
+            };
+            if answer.as_ref().is_err_and(|status| status.code == Code::PermissionDenied) {
+                handler.note_denied(method, asked);
             }
+            answer
         };
         let answer = answer.await.map_err(|status| self.explained(status));
         if let Some(kind) = kind_of(method) {

@@ -6,6 +6,7 @@ use bramah_etcd::{Code, Method, Status};
 use bramah_machine::State;
 use bramah_machine::keyspace::{Error, Token};
 use bramah_server_front::connection::{Connection, Entrance};
+use bramah_server_front::denial::Denial;
 use bramah_server_front::identity::authenticator::{STRANGER, etcd_token};
 use http::HeaderMap;
 use tokio::time::timeout;
@@ -98,7 +99,10 @@ impl Handler {
             Box::pin(self.await_leader()).await?;
         }
         match method {
-            Method::Put | Method::Txn if self.etcd.hub.is_restricted() => {
+            // The request of a known caller is read, so that a refusal can be logged with its key.
+            Method::Put | Method::Txn
+                if self.etcd.hub.is_restricted() && caller.identity.principal.name().is_empty() =>
+            {
                 Box::pin(self.permit(|_| Ok(()))).await?
             }
             Method::Import => {
@@ -113,23 +117,27 @@ impl Handler {
             | Method::LeaseLeases
                 if self.etcd.hub.is_restricted() =>
             {
-                Box::pin(self.check(|state| self.permit_leases(state))).await?
+                let permitted = Box::pin(self.check(|state| self.permit_leases(state))).await;
+                if permitted.as_ref().is_err_and(|status| status.code == Code::PermissionDenied) {
+                    self.note(&Denial::of_etcd_leases());
+                }
+                permitted?
             }
             _ => {}
         }
         Ok(())
     }
 
-    /// etcd's Auth protects a lease only by its keys. In a cell with ACLs, a principal must also be one of its users.
+    /// etcd's Auth protects a lease only by its keys. In a cell with ACLs, a principal must also be one of its users, or have its
+    /// rights from the cell. The state refuses the changes of a reader.
     fn permit_leases(&self, state: &State) -> Result<(), Error> {
         let auth = state.keyspace().auth();
         let principal = &self.caller.identity.principal;
-        let is_only_principal =
-            self.caller.token.is_none() && !principal.name().is_empty() && !principal.is_superuser();
-        if is_only_principal && state.uses_acls() && auth.is_enabled() {
-            auth.user(principal.name()).map_err(|_| Error::PermissionDenied)?;
+        if self.caller.token.is_some() || principal.name().is_empty() || !state.uses_acls() {
+            return Ok(());
         }
-        Ok(())
+        let has_keys = self.caller.access(state)?.reads_everything() || auth.user(principal.name()).is_ok();
+        if has_keys { Ok(()) } else { Err(Error::PermissionDenied) }
     }
 
     /// Refuses a caller that has not signed in to etcd's Auth either.

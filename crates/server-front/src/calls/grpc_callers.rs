@@ -1,5 +1,6 @@
 //! Who sent a gRPC call, and failures as its status.
 
+use bramah_machine::Principal;
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use tonic::{Request, Status};
@@ -21,14 +22,16 @@ pub fn identify<T>(front: &Front, request: &Request<T>) -> Result<(Identity, Sen
     Ok((identity, sender))
 }
 
-/// For calls that everybody may make, unless the replica refuses anonymous callers.
-pub fn refuse_strangers<T>(front: &Front, request: &Request<T>) -> Result<(), Status> {
-    if front.authenticator.requires_identity() {
-        let token = bearer_token(request.metadata().as_ref()).map_err(status)?;
-        let connection = Connection::of(request.extensions());
-        front.authenticator.identify_monitor(token, &connection.certified).map_err(status)?;
+/// For calls that everybody may make, unless the replica refuses anonymous callers. If it does not, a caller with a wrong proof
+/// counts as anonymous.
+pub fn refuse_strangers<T>(front: &Front, request: &Request<T>) -> Result<Principal, Status> {
+    let certified = &Connection::of(request.extensions()).certified;
+    let token = bearer_token(request.metadata().as_ref());
+    match token.and_then(|token| front.authenticator.identify_monitor(token, certified)) {
+        Ok(identity) => Ok(identity.principal),
+        Err(failure) if front.authenticator.requires_identity() => Err(status(failure)),
+        Err(_) => Ok(Principal::anonymous()),
     }
-    Ok(())
 }
 
 pub fn status(failure: v1::Failure) -> Status {

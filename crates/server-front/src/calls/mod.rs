@@ -6,6 +6,7 @@ pub(crate) mod batcher;
 pub mod writer;
 pub mod other_sessions;
 pub mod grpc_callers;
+mod access;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,10 +30,13 @@ use crate::backups::Pieces;
 use crate::calls::batcher::{Batcher, Write};
 use crate::calls::observer::{Observer, describe_members};
 use crate::identity::authenticator::{Authenticator, Identity};
+use crate::identity::expiring::ExpiringCredentials;
 use crate::pinned::PinnedStates;
 use crate::reports::metrics::{RequestKind, RequestOutcome};
 use crate::reports::overview;
+use crate::reports::rights::Refusals;
 use crate::reports::status::{StatusSources, status};
+use crate::reports::warnings::quotas;
 use crate::sessions::session_addresses::SessionAddresses;
 use crate::translate::{self, Caller, Read, Work};
 use crate::{LOOK_EVERY, members};
@@ -48,6 +52,7 @@ pub struct Front {
     pub cell: Cell,
     pub authenticator: Authenticator,
     pub observer: Observer,
+    pub refusals: Refusals,
     pub sources: StatusSources,
     /// Turns true when the replica stops serving clients.
     pub stop: watch::Receiver<bool>,
@@ -95,6 +100,7 @@ impl Front {
     ) -> Self {
         Self {
             outage: cell.outage(),
+            refusals: Refusals::new(sources.clock.clone()),
             has_map: AtomicBool::new(false),
             pinned: PinnedStates::new(cell.view_permit()),
             session_addresses: SessionAddresses::default(),
@@ -235,6 +241,11 @@ impl Front {
         status(&self.cell, &self.sources, self.observer.requests()).await
     }
 
+    /// The notices that the status has besides for this caller.
+    pub fn notices_for(&self, caller: &Principal) -> Vec<v1::Warning> {
+        quotas::notices(&self.cell.view(), caller)
+    }
+
     /// Changes the members. If callers are not distinguished, everybody may.
     pub async fn change_members(
         &self,
@@ -304,6 +315,14 @@ impl overview::Replica for Front {
 
     fn callers(&self) -> &Callers {
         &self.admission.callers
+    }
+
+    fn refusals(&self) -> &Refusals {
+        &self.refusals
+    }
+
+    fn credentials(&self) -> &ExpiringCredentials {
+        &self.sources.warnings.credentials
     }
 
     fn status(&self) -> BoxFuture<'_, v1::StatusReply> {

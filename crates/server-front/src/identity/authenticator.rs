@@ -23,6 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use super::CHECK_REVOKED;
 use super::certificates::CertificateInfo;
+use super::expiring::{Credential, ExpiringCredentials, STREAM_USE_EVERY};
 use super::principals::{TokenError, TokenKey};
 use super::revocation::{REVOKED_TOKENS, TokenId, TokenInfo};
 use super::token_keys::TokenKeys;
@@ -41,6 +42,8 @@ type ReadState = Box<dyn Fn(&mut dyn FnMut(&State)) + Send + Sync>;
 #[derive(Debug, Default)]
 pub struct Policy {
     pub keys: Arc<TokenKeys>,
+    /// Where it notes the proofs that end soon.
+    pub expiring: Arc<ExpiringCredentials>,
     /// Whether callers can show certificates.
     pub by_certificate: bool,
     /// Whether callers without a proof are refused.
@@ -70,7 +73,10 @@ pub struct Identity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Proof {
     None,
-    Certificate,
+    /// With the start of its validity.
+    Certificate {
+        begins: u64,
+    },
     /// With the key that has signed it.
     Token {
         id: TokenId,
@@ -89,6 +95,11 @@ impl Identity {
 
     pub fn has_token(&self) -> bool {
         matches!(self.proof, Proof::Token { .. })
+    }
+
+    fn credential(&self) -> Credential<'_> {
+        let begins = if let Proof::Certificate { begins } = self.proof { Some(begins) } else { None };
+        Credential { principal: &self.principal, begins, expires: self.expires }
     }
 
     /// Whether this state has the revocation of its token.
@@ -139,7 +150,11 @@ impl Authenticator {
         let principal = info.user().map_or(Ok(Principal::anonymous()), Principal::named);
         let principal = principal.map_err(|refusal| refused(refusal.to_string()))?;
         // A certificate is valid through its last second.
-        Ok(Identity { principal, proof: Proof::Certificate, expires: Some(info.expires + 1) })
+        Ok(Identity {
+            principal,
+            proof: Proof::Certificate { begins: info.begins },
+            expires: Some(info.expires + 1),
+        })
     }
 
     /// The caller that shows this token on such a connection, unless the replica refuses it.
@@ -187,7 +202,19 @@ impl Authenticator {
             Some(token) => self.by_token(token).map_err(|error| unauthenticated(&error))?,
             None => connection.clone().map_err(|failure| (*failure).clone())?,
         };
-        self.check(&identity).map(|()| identity)
+        self.check(&identity)?;
+        self.note_use(&identity);
+        Ok(identity)
+    }
+
+    /// Returns whether the proof ends soon.
+    fn note_use(&self, identity: &Identity) -> bool {
+        if identity.proof == Proof::None {
+            return false;
+        }
+        let now = self.clock.now_ms() / 1_000;
+        self.policy.expiring.note(identity.credential(), now);
+        identity.credential().ends_soon(now)
     }
 
     pub fn requires_identity(&self) -> bool {
@@ -241,7 +268,9 @@ impl Authenticator {
                 }
                 let ends_ms = identity.expires.map_or(u64::MAX, |expires| expires.saturating_mul(1_000));
                 let left = Duration::from_millis(ends_ms.saturating_sub(self.clock.now_ms()));
-                let _ = timeout(left.min(CHECK_CLOCK), revocations.changed()).await;
+                let pause =
+                    if self.note_use(identity) { Duration::from_secs(STREAM_USE_EVERY) } else { CHECK_CLOCK };
+                let _ = timeout(left.min(pause), revocations.changed()).await;
             }
         })
         .await
@@ -255,7 +284,7 @@ impl Authenticator {
         let mut last_ms = self.clock.now_ms();
         while self.accepts_tokens() {
             let revision = self.look(|state| state.node(&path).map(|node| node.modified_revision));
-            let now = Some((revision, self.policy.keys.of_folder()));
+            let now = Some((revision, self.policy.keys.current()));
             let before_ms = std::mem::replace(&mut last_ms, self.clock.now_ms());
             if now != known || Duration::from_millis(last_ms.saturating_sub(before_ms)) > CHECK_CLOCK {
                 known = now;
@@ -416,6 +445,19 @@ mod tests {
             assert!(began.elapsed().abs_diff(DAY) < CHECK_CLOCK);
             assert!(open.identify(by_token.then_some(&token), &connection).is_err());
         }
+    }
+
+    /// Guarantee A-15: a watch may last for days without a further call.
+    #[tokio::test(start_paused = true)]
+    async fn an_open_stream_counts_as_a_use_of_its_credential() {
+        let open = authenticator(policy(Some(key())), &Arc::default());
+        let now = || open.clock.now_ms() / 1_000;
+        let expires = now() + 8 * DAY.as_secs();
+        let identity =
+            open.identify(Some(&key().create("ann", Some(expires)).expect("a name")), &open.certified(None));
+        assert!(open.policy.expiring.ends(now()).is_empty());
+        timeout(2 * DAY, open.until_ended(&identity.expect("it is valid"))).await.expect_err("it goes on");
+        assert_eq!(open.policy.expiring.ends(now()), [expires]);
     }
 
     /// Follows revocations, and returns a stream of this token that has lasted for a while.

@@ -12,6 +12,7 @@ pub mod principals;
 pub mod revocation;
 pub mod token_keys;
 pub mod etcd_tokens;
+pub mod expiring;
 pub mod authenticator;
 
 use std::time::Duration;

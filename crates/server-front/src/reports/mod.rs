@@ -4,6 +4,7 @@ pub mod process;
 pub mod warnings;
 pub mod metrics;
 pub mod stores;
+pub mod rights;
 pub mod shared_settings;
 pub mod status;
 pub mod overview;

@@ -38,9 +38,9 @@ impl SharedSettings {
 
     pub fn now(&self) -> BTreeMap<String, String> {
         let mut values = self.values.lock().clone();
-        values.insert("token_key_file".to_owned(), listed(self.keys.of_file().map(TokenKey::fingerprint)));
-        values
-            .insert("token_keys".to_owned(), listed(self.keys.of_folder().iter().map(TokenKey::fingerprint)));
+        let keys = self.keys.current();
+        values.insert("token_key_file".to_owned(), listed(keys.of_file.iter().map(TokenKey::fingerprint)));
+        values.insert("token_keys".to_owned(), listed(keys.of_folder.values().map(TokenKey::fingerprint)));
         values
     }
 

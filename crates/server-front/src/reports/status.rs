@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bramah_cell::{Cell, LinkStatus, WallClock};
 use bramah_machine::State;
+use bramah_machine::internal::access::uses_groups;
 use bramah_machine::internal::consul;
 use bramah_wire::v1;
 
@@ -28,10 +29,11 @@ pub struct StatusSources {
     pub settings: Arc<SharedSettings>,
 }
 
-/// The status without a digest.
+/// The status without a digest, and without the notices that depend on the caller.
 pub async fn status(cell: &Cell, sources: &StatusSources, requests: &RequestCounts) -> v1::StatusReply {
-    let (notices, warnings) =
+    let (mut notices, warnings): (Vec<_>, _) =
         sources.warnings.now(cell).await.into_iter().partition(|it| it.about == access::TOPIC);
+    notices.extend(sources.warnings.about_credentials(sources.clock.now_ms() / 1_000));
     let status = cell.status();
     // With the figures of its real process, a simulation would not be repeatable.
     let is_real = sources.process != 0;
@@ -74,6 +76,7 @@ pub async fn status(cell: &Cell, sources: &StatusSources, requests: &RequestCoun
             .map(|(key, value)| v1::SharedSetting { key, value })
             .collect(),
         uses_acls: Some(cell.read(State::uses_acls)),
+        uses_groups: cell.read(uses_groups),
         scheduled_backups: sources.backups.latest(cell),
         clock_ms: Some(sources.clock.now_ms()),
         election_times: Some(election_times(cell)),

@@ -1,11 +1,14 @@
 //! Errors as gRPC messages. No other code translates refusals to codes.
 
 use bramah_cell::ProposeError;
+use bramah_machine::internal::access::{ADMINS, ADMINS_AND_READERS};
 use bramah_machine::internal::{Notice, Rejection};
-use bramah_machine::{BatchError, Invalid, Path, Refusal};
+use bramah_machine::{BatchError, Invalid, Path, Refusal, Right};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::{Code, Reason};
 use bramah_wire::v1::outcome::Outcome as Reply;
+
+use crate::denial::Denial;
 
 /// When the client should retry after a refusal for lack of space, in milliseconds.
 const RETRY_AFTER_MS: u32 = 100;
@@ -127,6 +130,27 @@ fn detailed(refusal: &Refusal, failure: v1::Failure) -> v1::Failure {
         Refusal::StaleDuplicate { .. } => v1::Failure { may_have_been_done: true, ..failure },
         Refusal::Invalid(Invalid::TooManyDeleted(_)) => {
             v1::Failure { reason: Reason::TreeTooLarge.into(), ..failure }
+        }
+        Refusal::NotPermitted { path, right, principal, acl } => {
+            let remedy = Denial::of_node(path.as_str(), *right).remedy(principal.name());
+            // Whatever was not granted has these ACLs. To name them would invite making an application an administrator.
+            let explained = match &**acl {
+                ADMINS | ADMINS_AND_READERS => format!("{principal} may not {right} {path}: {remedy}"),
+                _ => format!("{refusal}; {remedy}"),
+            };
+            let denied_right = match right {
+                Right::Read => v1::failure::Right::Read,
+                Right::Write => v1::failure::Right::Write,
+                Right::ChangeAcl => v1::failure::Right::ChangeAcl,
+            };
+            // The message of a transaction has more around it.
+            let message = failure.message.replace(&refusal.to_string(), &explained);
+            v1::Failure {
+                message,
+                denied_path: path.as_str().to_owned(),
+                denied_right: denied_right.into(),
+                ..failure
+            }
         }
         Refusal::TxnRefused { part, why } => v1::Failure { part: Some(*part), ..detailed(why, failure) },
         _ => failure,

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bramah_cell::internal::until_revoked;
 use bramah_cell::spans::OpenSpan;
 use bramah_cell::{CacheLink, Members, ProposeError};
-use bramah_machine::{Request, SessionId};
+use bramah_machine::{Principal, Request, SessionId};
 use bramah_server_front::admission::{Charge, NoMemory, Submission};
 use bramah_server_front::audit::{Change, Sender};
 use bramah_server_front::calls::Front;
@@ -32,7 +32,7 @@ use bramah_wire::limits::{MAX_CALLS_PER_MESSAGE, MAX_IN_FLIGHT_PER_SESSION};
 use bramah_wire::v1;
 use bramah_wire::v1::failure::Code;
 use futures_util::stream::BoxStream;
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use prost::Message;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -106,6 +106,7 @@ pub(crate) async fn serve(
         .ok_or_else(|| Status::invalid_argument("the first message of a session stream must be `open`"))?;
     let (sender, receiver) = Outbox::new();
     let backlog = Arc::new(Backlog::charging(connection.memory.empty_charge()));
+    let principal = identity.as_ref().map(|identity| identity.principal.clone()).unwrap_or_default();
     let (head, following) = match begin(context, &connection, identity, &first, sender, &backlog).await {
         Ok((session, head)) => {
             let following = session.start(first, &head, requests);
@@ -114,11 +115,20 @@ pub(crate) async fn serve(
         Err(failure) => (v1::SessionReply { ended: Some(failure), ..v1::SessionReply::default() }, None),
     };
     let began = head.ended.is_none().then_some(SessionBegan);
-    // The tasks end when the client is gone, and this stream is dropped.
-    let replies = replies(head, receiver, backlog).inspect(move |_| _ = &following);
+    let front = Arc::clone(&context.front);
+    let replies = replies(head, receiver, backlog).inspect_ok(move |reply| {
+        // The tasks end when the client is gone, and this stream is dropped.
+        _ = &following;
+        note_refusals(&front, &principal, reply);
+    });
     let mut response = Response::new(replies.boxed());
     began.and_then(|began| response.extensions_mut().insert(began));
     Ok(response)
+}
+
+fn note_refusals(front: &Front, caller: &Principal, reply: &v1::SessionReply) {
+    reply.answers.iter().flat_map(|it| &it.outcome).for_each(|outcome| front.note_outcome(caller, outcome));
+    reply.watches.iter().flat_map(|it| &it.failure).for_each(|failure| front.note_failure(caller, failure));
 }
 
 async fn begin(

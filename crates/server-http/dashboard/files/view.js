@@ -12,6 +12,7 @@ import { Text } from "../parts/contents.js";
 import { openDialog } from "../parts/dialog.js";
 import { live } from "../parts/live.js";
 import { lockQueue } from "../parts/lock.js";
+import { OwnData } from "../parts/own-data.js";
 import { figure } from "../parts/text.js";
 import { addToCounter, create, remove, setCounter } from "./changes.js";
 import { decode, hex } from "./contents.js";
@@ -100,6 +101,7 @@ export function Files({ subject }) {
         ${node.value && html`<section><h2>Value</h2><p class="counter-value">${number(node.value)}</p></section>`}
         ${actions(path, node)}
         ${node.stat.kind === "directory" && html`<${Directory} path=${path} size=${node.stat.children} />`}`)}
+      ${polled.problem?.status === 403 && html`<${OwnData} />`}
     </article>
   </div>`;
 }

@@ -14,6 +14,7 @@ import { count, number } from "../lib/format.js";
 import { keyLink } from "../lib/paths.js";
 import { usePoll } from "../lib/poll.js";
 import { live } from "../parts/live.js";
+import { OwnData } from "../parts/own-data.js";
 import { PAGE_ROWS, table, usePages } from "../parts/table.js";
 import { prose } from "../parts/text.js";
 import { level } from "./levels.js";
@@ -71,5 +72,6 @@ export function Keys({ source: { view, load, columns, hint }, prefix }) {
   return html`${search(prefix, view)}<section>${live(polled, ({ rows, more, last }) => html`
     ${table(rows, ({ first }) => first.key, [["Key", (row) => name(row, view), "wide"], ...facts])}
     ${rows.length === 0 && html`<p class="empty">${prose(prefix || after ? "there are no such keys" : hint)}</p>`}
-    ${buttons(more, last)}`)}</section>`;
+    ${buttons(more, last)}`)}</section>
+    ${polled.problem?.status === 403 && html`<${OwnData} />`}`;
 }

@@ -7,6 +7,7 @@ import { read } from "../lib/api.js";
 import { bytes, count, number } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { live } from "../parts/live.js";
+import { OwnData } from "../parts/own-data.js";
 import { figure, headline } from "../parts/text.js";
 import { Key } from "./key.js";
 import { Keys } from "./list.js";
@@ -48,6 +49,7 @@ export function Keyspace({ subject }) {
   const polled = usePoll("keyspace", () => read("keyspace"));
   return html`<div class="keyspace">
     ${live(polled, summary)}
+    ${polled.problem?.status === 403 && html`<${OwnData} />`}
     ${polled.data && html`<div key=${subject}>
       ${subject && html`<${Key} name=${subject} />`}
       <${Keys} source=${KEYS} prefix=${subject} />

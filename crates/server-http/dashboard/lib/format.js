@@ -56,4 +56,8 @@ export const series = (items) => LIST.format(new Set(items.map(String)));
 export const readable = (text) => text.replaceAll(/ \(os error \d+\)/g, "");
 
 /** Gives a message of the server a capital letter and a full stop. @param {string} text */
-export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1) + (/[^.?!]$/.test(text) ? "." : "");
+export function sentence(text) {
+  // A refusal begins with the name of a principal, which keeps its case.
+  const begun = /^\S+ may not /.test(text) ? text : text.charAt(0).toUpperCase() + text.slice(1);
+  return begun + (/[^.?!]$/.test(text) ? "." : "");
+}

@@ -6,12 +6,14 @@ import { read } from "../lib/api.js";
 import { bytes, count, number, series } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { live } from "../parts/live.js";
+import { STORES } from "../parts/own-data.js";
 import { table } from "../parts/table.js";
 import { headline, prose } from "../parts/text.js";
 
-const STORES = { tree: "The tree", etcd: "etcd's keys", consul: "Consul's keys" };
 /** Each count goes through a whole store. */
 const PAUSE_MS = 30_000;
+/** From this share of a quota on, the view marks it, as the status and the alert do. */
+const NEARLY_FULL = 0.9;
 
 function Callers() {
   return html`<section>
@@ -28,19 +30,40 @@ function Callers() {
   </section>`;
 }
 
+/** The larger of the two shares of its quota that a part uses. @param {Part} part */
+function share({ bytes, entries, max_bytes, max_entries }) {
+  /** @param {number} used @param {number | null} limit */
+  const of = (used, limit) => (limit === null ? 0 : used >= limit ? 1 : used / limit);
+  return Math.max(of(bytes, max_bytes), of(entries, max_entries));
+}
+
 /** @param {Part} part */
-function quota({ max_bytes, max_entries }) {
+function quota(part) {
+  const { max_bytes, max_entries } = part;
   const limits = [max_bytes !== null && bytes(max_bytes), max_entries !== null && count(max_entries, "entry", "entries")];
-  return limits.filter(Boolean).join(", ") || "–";
+  const text = limits.filter(Boolean).join(", ") || "–";
+  if (share(part) < NEARLY_FULL) return text;
+  return html`<span class="dot warn">${text}: ${share(part) < 1 ? "nearly full" : "full"}</span>`;
+}
+
+/** The largest parts, and after them the smaller ones that are at their quota. @param {string} store */
+async function load(store) {
+  const [usage, quotas] = await Promise.all([
+    read("stores/usage", "", { store, depth: 2, limit: 10 }),
+    read("stores/quotas", "", { store }),
+  ]);
+  const largest = [usage.total, ...usage.parts];
+  const full = quotas.rows.filter((part) => share(part) >= NEARLY_FULL && largest.every(({ name }) => name !== part.name));
+  return { parts: [...largest, ...full], partial: usage.partial };
 }
 
 /** @param {{ store: string, title: string }} props */
 function Largest({ store, title }) {
-  const polled = usePoll(store, () => read("stores/usage", "", { store, depth: 2, limit: 10 }), PAUSE_MS);
-  return html`<section>
+  const polled = usePoll(store, () => load(store), PAUSE_MS);
+  return html`<section class="below">
     <h2>${title}</h2>
-    ${live(polled, ({ total, parts, partial }) => html`
-      ${table([total, ...parts], ({ name }) => name, [
+    ${live(polled, ({ parts, partial }) => html`
+      ${table(parts, ({ name }) => name, [
         ["Name", ({ name }) => html`<span class="name">${name || "all keys"}</span>`],
         ["Size", (part) => bytes(part.bytes), "right"],
         ["Entries", ({ entries }) => number(entries), "right"],

@@ -9,6 +9,7 @@ const LONGEST_TITLE = 70;
 /** What a replica with a warning has, by the topic of the warning. @type {Record<string, string>} */
 const TOPICS = {
   certificate: "a problem with certificates",
+  token_key: "a problem with token keys",
   backup: "a problem with backups",
   mirror: "a problem with a mirror or another cell",
   locks: "locks that are withheld",

@@ -113,7 +113,7 @@ impl From<MemberAddresses> for v1::MemberAddresses {
 }
 
 async fn status(call: Call, _: Empty, (): ()) -> Result<CellStatus> {
-    Ok(call.context.overview.status().await)
+    Ok(call.context.overview.status().await.with_notices(call.front().notices_for(call.principal())))
 }
 
 async fn history(call: Call, options: HistoryOptions, (): ()) -> Result<History> {

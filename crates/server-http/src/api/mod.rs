@@ -22,6 +22,7 @@ mod keyspace;
 mod consul;
 mod hosts;
 mod stores;
+mod principals;
 mod cell;
 mod mirrors;
 mod identity;
@@ -52,6 +53,7 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         consul::routes(),
         hosts::routes(),
         stores::routes(),
+        principals::routes(),
         cell::routes(),
         mirrors::routes(),
         identity::routes(),

@@ -72,6 +72,7 @@ impl Services {
             return Err(StartError::Config(why.to_owned()));
         }
         let keys = Arc::new(token_keys.map_err(|error| StartError::Config(error.to_string()))?);
+        warnings.token_keys = Arc::clone(&keys);
         let settings = Arc::new(options.with_fingerprints(Arc::clone(&keys)));
         let administrator = options.bootstrap_admin.as_deref().map(Principal::named).transpose();
         let administrator =
@@ -79,6 +80,7 @@ impl Services {
         Ok(Services {
             identity: Policy {
                 keys,
+                expiring: Arc::clone(&warnings.credentials),
                 by_certificate: options.identifies_by_certificate(),
                 requires_identity: options.require_identity,
                 awaits_closing: administrator.is_some().into(),

@@ -7,6 +7,9 @@ pub struct AuditRequest {
     /// 0: 10 seconds.
     #[prost(uint32, tag = "2")]
     pub deadline_ms: u32,
+    /// Also ask all members for the principal's latest refusals.
+    #[prost(bool, tag = "3")]
+    pub with_refusals: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AuditReply {
@@ -18,6 +21,35 @@ pub struct AuditReply {
     /// This replica has `require_identity`, so anonymous callers cannot use their rights here.
     #[prost(bool, tag = "3")]
     pub requires_identity: bool,
+    /// The latest come first. Older versions send none.
+    #[prost(message, repeated, tag = "4")]
+    pub refusals: ::prost::alloc::vec::Vec<Refusal>,
+    /// The replicas whose refusals are missing, because they are down or too old.
+    #[prost(uint64, repeated, tag = "5")]
+    pub missing_replicas: ::prost::alloc::vec::Vec<u64>,
+}
+/// Calls that were refused because their caller lacked the same right.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Refusal {
+    /// The principal, or the user of etcd's Auth. Empty: anonymous callers.
+    #[prost(string, tag = "1")]
+    pub principal: ::prost::alloc::string::String,
+    #[prost(enumeration = "Store", tag = "2")]
+    pub store: i32,
+    /// What was asked for, in the form of `Entitlement.part`.
+    #[prost(string, tag = "3")]
+    pub part: ::prost::alloc::string::String,
+    /// "read", "write" or "administer".
+    #[prost(string, tag = "4")]
+    pub right: ::prost::alloc::string::String,
+    /// What would help, for people.
+    #[prost(string, tag = "5")]
+    pub remedy: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "6")]
+    pub calls: u64,
+    /// The time of the latest one, in milliseconds since 1970.
+    #[prost(uint64, tag = "7")]
+    pub time_ms: u64,
 }
 /// Rights in a part of a store. They apply to all of that part, except where a later entitlement names less of it. Those in
 /// etcd's keys add up instead.
@@ -155,7 +187,8 @@ pub mod access_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Lists what a principal may do in each store. The caller must have the right to change the members.
+        /// Lists what a principal may do in each store. The caller must be that principal, or have the right to change the
+        /// members.
         pub async fn audit(
             &mut self,
             request: impl tonic::IntoRequest<super::AuditRequest>,
@@ -192,7 +225,8 @@ pub mod access_server {
     /// Generated trait containing gRPC methods that should be implemented for use with AccessServer.
     #[async_trait]
     pub trait Access: std::marker::Send + std::marker::Sync + 'static {
-        /// Lists what a principal may do in each store. The caller must have the right to change the members.
+        /// Lists what a principal may do in each store. The caller must be that principal, or have the right to change the
+        /// members.
         async fn audit(
             &self,
             request: tonic::Request<super::AuditRequest>,

@@ -1336,6 +1336,11 @@ pub struct Failure {
     pub part: ::core::option::Option<u32>,
     #[prost(enumeration = "failure::Reason", tag = "8")]
     pub reason: i32,
+    /// With `PERMISSION_DENIED` by an ACL: the node, and the right that the caller lacks. Older versions send neither.
+    #[prost(string, tag = "9")]
+    pub denied_path: ::prost::alloc::string::String,
+    #[prost(enumeration = "failure::Right", tag = "10")]
+    pub denied_right: i32,
 }
 /// Nested message and enum types in `Failure`.
 pub mod failure {
@@ -1525,6 +1530,48 @@ pub mod failure {
             }
         }
     }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Right {
+        Unspecified = 0,
+        Read = 1,
+        Write = 2,
+        ChangeAcl = 3,
+    }
+    impl Right {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "RIGHT_UNSPECIFIED",
+                Self::Read => "READ",
+                Self::Write => "WRITE",
+                Self::ChangeAcl => "CHANGE_ACL",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "RIGHT_UNSPECIFIED" => Some(Self::Unspecified),
+                "READ" => Some(Self::Read),
+                "WRITE" => Some(Self::Write),
+                "CHANGE_ACL" => Some(Self::ChangeAcl),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {
@@ -1656,6 +1703,9 @@ pub struct StatusReply {
     /// Whether any node has ACL names. Absent in older versions.
     #[prost(bool, optional, tag = "47")]
     pub uses_acls: ::core::option::Option<bool>,
+    /// Whether ACL files can include others.
+    #[prost(bool, tag = "48")]
+    pub uses_groups: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SharedSetting {

@@ -14,19 +14,19 @@ pub(crate) async fn read(client: &Client, path: &str) -> Result<(Bytes, u64), Er
     }
 }
 
-/// Replaces the contents by what `change` makes of them, unless that is `None`.
+/// Replaces the contents by what `change` makes of them, unless that is `None`. Returns whether it has.
 pub(crate) async fn edit(
     client: &Client,
     path: &str,
     change: impl Fn(&[u8]) -> Option<String>,
-) -> Result<(), Error> {
+) -> Result<bool, Error> {
     let mut tries = 1;
     loop {
         let (contents, generation) = read(client, path).await?;
-        let Some(changed) = change(&contents) else { return Ok(()) };
+        let Some(changed) = change(&contents) else { return Ok(false) };
         match client.set(path, changed).if_generation(generation).parents().await {
             Err(error) if error.code() == Code::GenerationMismatch && tries < TRIES => tries += 1,
-            written => return written.map(drop),
+            written => return written.map(|_| true),
         }
     }
 }

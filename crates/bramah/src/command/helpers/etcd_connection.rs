@@ -28,6 +28,7 @@ pub(crate) struct Connection {
     pub(crate) client: Client,
     /// What errors call the server.
     name: String,
+    is_cell: bool,
     pub(crate) limit: Duration,
     /// That of the user who has signed in.
     pub(crate) token: Option<String>,
@@ -37,6 +38,7 @@ impl Connection {
     /// Connects to the first replica that answers, with the token of `--token-file`.
     pub(crate) async fn to_cell(shared: &Shared) -> Result<Connection, Failure> {
         let mut cell = Connection::open("the cell", &shared.addresses, &shared.tls, shared.timeout).await?;
+        cell.is_cell = true;
         if let Some(file) = given(&shared.token_file) {
             let token = read_secret(&file)?;
             let unusable = |_| Failure::usage(format!("{} does not contain a token", file.display()));
@@ -70,6 +72,7 @@ impl Connection {
                     return Ok(Connection {
                         client,
                         name: format!("{what} at {address}"),
+                        is_cell: false,
                         limit,
                         token: None,
                     });
@@ -125,7 +128,13 @@ impl Connection {
     /// The error of a call, with the name of the server.
     pub(crate) fn failure(&self, status: &Status) -> Failure {
         let text = status.message.trim_start_matches(OF_SERVER).trim_start_matches("mvcc: ");
-        failure(status, format!("{}: {}", self.name, text.replace(char::is_control, " ")))
+        let failure = failure(status, format!("{}: {}", self.name, text.replace(char::is_control, " ")));
+        match status.code {
+            // etcd's text names neither the key nor the right.
+            Code::PermissionDenied if self.is_cell => failure
+                .with_next("`bramah acl audit YOUR-NAME` shows what was refused, and which grant would help"),
+            _ => failure,
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! `bramah quota`: how much a directory or a prefix of keys may hold.
 
-use bramah_client::{Quota, QuotaLimits};
+use bramah_client::{Code, Quota, QuotaLimits};
 use bramah_server::internal::stores::Part;
 use serde_json::json;
 
@@ -39,9 +39,16 @@ async fn of_directory(shared: &Shared, path: &str, new: Option<QuotaLimits>) -> 
         if let Some(limits) = new {
             client.set_quota(path, limits).await?;
         }
-        Ok(client.quota(path).await?)
+        match client.quota(path).await {
+            // The right to set a quota does not include the right to read the directory.
+            Err(error) if new.is_some() && error.code() == Code::PermissionDenied => Ok(None),
+            quota => Ok(Some(quota?)),
+        }
     });
-    let quota @ Quota { limits, used_nodes, used_bytes, .. } = reading.await?;
+    let Some(quota @ Quota { limits, used_nodes, used_bytes, .. }) = reading.await? else {
+        let text = format!("set the quota of {path}; you may not read how much it holds");
+        return Printer { json: shared.is_json() }.answer(text, json!({ "path": path, "quota": null }));
+    };
     note_consul_directory(shared, path);
     let text = format!(
         "{path}: {}, {}",

@@ -1,8 +1,6 @@
 //! `bramah cert`: creates an authority for a cell, and the certificates that it signs, without asking the cell.
 
-use std::fs::{File, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,6 +10,7 @@ use serde_json::json;
 use crate::cli::{CertCommand, Shared, Signing};
 use crate::command::helpers::new_file;
 use crate::command::helpers::new_file::{PUBLIC, SECRET};
+use crate::command::secure::token::tell_end;
 use crate::output::{Failure, Printer};
 
 /// The files of an authority.
@@ -31,14 +30,21 @@ pub fn run(shared: &Shared, command: CertCommand) -> Result<(), Failure> {
                 "created the authority {}; keep {AUTHORITY_KEY} (in the same folder) secret, because it signs certificates",
                 file.display()
             );
-            printer.answer(text, json!({ "ca_file": file, "ca_key_file": folder.join(AUTHORITY_KEY) }))
+            created(
+                shared,
+                &file,
+                text,
+                json!({ "ca_file": file, "ca_key_file": folder.join(AUTHORITY_KEY) }),
+            )
         }
         CertCommand::Member { cell, hosts, signing } => {
             let authority = authority(&signing.folder)?;
             let signed = authority.sign_member(&cell, &hosts, signing.valid)?;
             let file = write(&signing, &hosts[0], &signed)?;
             let text = format!("created {}; set it as tls.cert on the replica", file.display());
-            printer.answer(
+            created(
+                shared,
+                &file,
                 text + &shortened(&authority, &signing),
                 json!({ "cert_file": file, "cell": cell, "hosts": hosts }),
             )
@@ -48,7 +54,9 @@ pub fn run(shared: &Shared, command: CertCommand) -> Result<(), Failure> {
             let signed = authority.sign_user(&principal, signing.valid)?;
             let file = write(&signing, &principal, &signed)?;
             let text = format!("created {0}; use it with --cert-file {0}", file.display());
-            printer.answer(
+            created(
+                shared,
+                &file,
                 text + &shortened(&authority, &signing),
                 json!({ "cert_file": file, "principal": principal }),
             )
@@ -58,6 +66,15 @@ pub fn run(shared: &Shared, command: CertCommand) -> Result<(), Failure> {
             printer.answer(describe(&info), as_json(&info))
         }
     }
+}
+
+/// Reports a new certificate with its end.
+fn created(shared: &Shared, file: &Path, text: String, mut answer: serde_json::Value) -> Result<(), Failure> {
+    let expires = CertificateInfo::read(file).map_err(|error| Failure::refused(error.to_string()))?.expires;
+    answer["expires"] = json!(expires);
+    Printer { json: shared.is_json() }.answer(text, answer)?;
+    tell_end(shared, "the certificate", Some(expires));
+    Ok(())
 }
 
 /// A further line if the certificate ends with its authority, and so earlier than was asked for.
@@ -122,28 +139,9 @@ fn write(signing: &Signing, name: &str, signed: &SignedCertificate) -> Result<Pa
     Ok(file)
 }
 
-/// Writes certificate and key into one file. A replica that uses the file finds the old or the new one.
+/// Writes certificate and key into one file.
 fn replace(file: &Path, signed: &SignedCertificate) -> io::Result<()> {
-    let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    // Only its owner can read a temporary file.
-    let mut made = tempfile::NamedTempFile::new_in(folder)?;
-    made.write_all(signed.certificate.as_bytes())?;
-    made.write_all(signed.key.as_bytes())?;
-    keep_readers(file, made.as_file())?;
-    made.as_file().sync_all()?;
-    made.persist(file)?;
-    Ok(())
-}
-
-/// Gives a new file the user and the group of the one that it replaces: the replica may run as another user than the one
-/// who renews its certificate. Nobody else can read a key.
-fn keep_readers(previous: &Path, made: &File) -> io::Result<()> {
-    let Ok(previous) = std::fs::metadata(previous) else { return Ok(()) };
-    match fchown(made, Some(previous.uid()), Some(previous.gid())) {
-        Ok(()) => made.set_permissions(Permissions::from_mode(previous.mode() & 0o640)),
-        // Only root can give files away.
-        Err(_) => Ok(()),
-    }
+    new_file::replace_secret(file, [&*signed.certificate, &signed.key].concat())
 }
 
 pub(crate) fn cannot_write(path: &Path, error: &io::Error) -> Failure {
@@ -181,6 +179,9 @@ impl LocalFiles {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
     use super::*;
 
     #[test]

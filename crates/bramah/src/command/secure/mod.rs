@@ -1,5 +1,5 @@
 //! The commands that secure a cell.
 
-pub mod cert;
 pub mod token;
+pub mod cert;
 pub mod acl;

@@ -1,6 +1,10 @@
 //! Closed cells: who may do what through each protocol, and the commands that close a cell and tell of it.
 
 mod closing;
+mod credentials;
+mod grants;
+mod refusals;
+mod story;
 mod init;
 mod nodes;
 mod released;
@@ -33,10 +37,14 @@ impl Site {
     /// A closed cell in which the teams `pay` and `web` have a part of each store, and a service.
     fn with_teams(flags: &[&str]) -> Site {
         let site = Site::open(&[&["--bootstrap-admin", "admin"], flags].concat());
-        for team in ["pay", "web"] {
-            site.admin(&format!("acl grant {team} --no-token --directory /{team} --keys /{team}/ --consul {team} --service {team}"));
-        }
+        site.admit_teams();
         site
+    }
+
+    fn admit_teams(&self) {
+        for team in ["pay", "web"] {
+            self.admin(&format!("acl grant {team} --no-token --directory /{team} --keys /{team}/ --consul {team} --service {team}"));
+        }
     }
 
     fn file(&self, name: &str) -> String {

@@ -27,20 +27,37 @@ fn copy_privately(from: &Path, to: &Path) {
     }
 }
 
-fn samples() -> TempDir {
+pub(super) fn samples() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     copy_privately(SAMPLES.as_ref(), folder.path());
     folder
 }
 
-fn command_in(folder: &TempDir, words: &str) -> Command {
+pub(super) fn command_in(folder: &TempDir, words: &str) -> Command {
     let mut command = bramah(&Vec::from_iter(words.split(' ')));
     command.current_dir(folder);
     command
 }
 
-fn run_in(folder: &TempDir, words: &str) -> Output {
+pub(super) fn run_in(folder: &TempDir, words: &str) -> Output {
     command_in(folder, words).output().unwrap()
+}
+
+/// Starts the first replica with the data of the release, and returns its client address too.
+pub(super) fn start(folder: &TempDir, flags: &str) -> (Replica, String) {
+    // The certificate in the sample lasts only a year.
+    json(&run_in(
+        folder,
+        "--json cert member --cell west --folder west/admin --file west/127.0.0.1/member.pem 127.0.0.1",
+    ));
+    let [clients, peers, etcd, consul, dns] = [(); 5].map(|()| format!("127.0.0.1:{}", ports(1)[0]));
+    let server = format!(
+        "server --config west/127.0.0.1/bramah.toml --restore-from granted.backup --bootstrap=false --members 1={peers}/{clients} \
+         --clients-listen {clients} --peers-listen {peers} --etcd-listen {etcd} --consul-listen {consul} --dns-listen {dns} \
+         --exit-with-parent {}{flags}",
+        std::process::id()
+    );
+    (Replica::spawn(&mut command_in(folder, &server)), clients)
 }
 
 #[test]
@@ -60,19 +77,7 @@ fn the_folders_of_a_release_get_a_further_replica_and_agent() {
 #[test]
 fn a_cell_from_the_folders_of_a_release_has_the_rights_that_it_granted() {
     let folder = samples();
-    // The certificate in the sample lasts only a year.
-    json(&run_in(
-        &folder,
-        "--json cert member --cell west --folder west/admin --file west/127.0.0.1/member.pem 127.0.0.1",
-    ));
-    let [clients, peers, etcd, consul, dns] = [(); 5].map(|()| format!("127.0.0.1:{}", ports(1)[0]));
-    let server = format!(
-        "server --config west/127.0.0.1/bramah.toml --restore-from granted.backup --bootstrap=false --members 1={peers}/{clients} \
-         --clients-listen {clients} --peers-listen {peers} --etcd-listen {etcd} --consul-listen {consul} --dns-listen {dns} \
-         --exit-with-parent {}",
-        std::process::id()
-    );
-    let _replica = Replica::spawn(&mut command_in(&folder, &server));
+    let (_replica, clients) = start(&folder, "");
     let with = |token: &str, words: &str| {
         let cell = format!("--addresses https://{clients} --ca-file west/admin/ca.pem --timeout 30s");
         run_in(&folder, &format!("--json {cell} --token-file {token} {words}"))

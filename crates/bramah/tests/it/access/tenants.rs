@@ -9,7 +9,7 @@ use crate::routes::assert_has;
 use crate::support::{assert_fails, look_until, stdout, until_success};
 
 /// Ends a thread also if the test fails.
-struct SetOnDrop<'a>(&'a AtomicBool);
+pub(super) struct SetOnDrop<'a>(pub(super) &'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {

@@ -36,6 +36,8 @@ pub(super) enum Addition {
     Consul,
     /// Its usage is counted again.
     PrefixQuota(SetPrefixQuota),
+    /// The cell has groups.
+    Groups,
 }
 
 fn of(state: &State) -> Vec<Addition> {
@@ -52,6 +54,7 @@ fn of(state: &State) -> Vec<Addition> {
         .chain(causes.filter(|causes| causes.iter().any(Option::is_some)).map(Addition::MoveCauses))
         .chain(state.consul.as_ref().map(|_| Addition::Consul))
         .chain(SetPrefixQuota::all_of(state).map(|(set, _)| Addition::PrefixQuota(set)))
+        .chain(state.tree.acls.uses_groups().then_some(Addition::Groups))
         .collect()
 }
 
@@ -73,6 +76,7 @@ fn add(state: &mut State, addition: Addition) {
         Addition::Consul => {}
         // `restore` notices one that is refused.
         Addition::PrefixQuota(set) => drop(set.insert(state)),
+        Addition::Groups => state.tree.acls.enable_groups(),
         Addition::DiskLimit => state.tree.quotas.is_limited_by_disk = true,
         Addition::StandbyEnded => state.was_alone = state.move_phase() == Some(Phase::Returning),
     }

@@ -3,8 +3,6 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bramah_cell::{Counts, LinkStatus, Status};
-use bramah_machine::internal::access::Store;
-use bramah_machine::internal::quotas;
 use bramah_metrics::{Kind, MetricsText};
 use bramah_wire::v1::Warning;
 
@@ -13,6 +11,7 @@ use super::{Sources, etcd_names, keyspace_status};
 use crate::reports::process;
 use crate::reports::warnings::TOPICS;
 use crate::reports::warnings::mirror_status::Now;
+use crate::reports::warnings::quotas::nearly_full;
 
 /// The text format of Prometheus.
 pub fn write(sources: &Sources<'_>) -> String {
@@ -37,17 +36,13 @@ pub fn write(sources: &Sources<'_>) -> String {
     write_clients(&mut text, sources, &counts);
     write_caches(&mut text, &counts);
     write_limits(&mut text, sources);
+    write_credentials(&mut text, sources.credential_ends);
     sources.requests.write(&mut text);
     text.finish() + &etcd_names::write(sources, &status, &counts)
 }
 
 fn write_quotas(text: &mut MetricsText, sources: &Sources<'_>) {
-    let state = sources.cell.view();
-    let is_near = |used: u64, limit: Option<u64>| limit.is_some_and(|limit| used >= limit - limit / 10);
-    let all = Store::ALL.into_iter().flat_map(|store| quotas(&state, store));
-    let count = all
-        .filter(|(_, quota, used)| is_near(used.nodes, quota.nodes) || is_near(used.bytes, quota.bytes))
-        .count();
+    let count = nearly_full(&sources.cell.view()).count();
     text.gauge("quotas_nearly_full", "Number of quotas in all stores of which 90 % or more is used")
         .set(count);
 }
@@ -80,6 +75,19 @@ fn write_limits(text: &mut MetricsText, sources: &Sources<'_>) {
     let mut expiry = text.gauge("certificate_expiry_timestamp_seconds", help);
     for (file, end) in sources.certificate_ends {
         expiry.sample(&[("file", file)], end);
+    }
+}
+
+fn write_credentials(text: &mut MetricsText, ends: &[u64]) {
+    text.gauge(
+        "client_credentials_expiring",
+        "Number of principals that use a token or certificate which expires soon",
+    )
+    .set(ends.len());
+    let earliest =
+        text.gauge("client_credential_expiry_timestamp_seconds", "Earliest expiry time of those credentials");
+    if let Some(end) = ends.first() {
+        earliest.set(*end);
     }
 }
 

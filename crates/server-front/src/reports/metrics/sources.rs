@@ -24,4 +24,6 @@ pub struct Sources<'a> {
     pub memory: &'a Budget,
     /// The files with certificates, and when each stops working.
     pub certificate_ends: &'a [(String, u64)],
+    /// When the credentials of callers end, if that is soon. The earliest come first.
+    pub credential_ends: &'a [u64],
 }

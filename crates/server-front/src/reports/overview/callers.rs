@@ -1,31 +1,13 @@
-//! The busiest callers of the whole cell.
+//! The callers of the whole cell: the busiest, and those that were refused.
 
-use bramah_cell::PeerReport;
-use futures_util::future::join_all;
-use prost::Message;
+use bramah_wire::access::Refusal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
 use super::Replica;
+use super::appendix::Appendix;
 use crate::admission::callers::{BusyCaller, merged};
-
-/// Follows the status in the report for other members. It is no part of the status, which everybody may read. Its numbers are
-/// far above those of the status, so each of the two messages skips the other.
-#[derive(Message)]
-pub(super) struct Appendix {
-    #[prost(message, repeated, tag = "10000")]
-    callers: Vec<BusyCaller>,
-    /// Older replicas count nothing.
-    #[prost(bool, tag = "10001")]
-    counts_callers: bool,
-}
-
-impl Appendix {
-    pub(super) fn of(front: &dyn Replica) -> Appendix {
-        Appendix { callers: front.callers().busiest(), counts_callers: true }
-    }
-}
+use crate::reports::rights::latest_of;
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct BusiestCallers {
@@ -37,24 +19,21 @@ pub struct BusiestCallers {
 impl BusiestCallers {
     /// This checks no permission.
     pub async fn ask(front: &dyn Replica) -> BusiestCallers {
-        let deadline = Instant::now() + super::INTERVAL;
-        let asked = front.cell().members().into_iter().map(|(replica, member, _)| async move {
-            if replica == front.cell().replica() {
-                return (replica, Appendix::of(front));
-            }
-            match front.cell().report_of(replica, &member, deadline).await {
-                PeerReport::Given(report) => (replica, Appendix::decode(report).unwrap_or_default()),
-                PeerReport::Unsupported | PeerReport::Unreachable => (replica, Appendix::default()),
-            }
-        });
-        let reports = join_all(asked).await;
+        let reports = Appendix::of_members(front).await;
         BusiestCallers {
-            missing_replicas: reports
-                .iter()
-                .filter(|(_, it)| !it.counts_callers)
-                .map(|(replica, _)| *replica)
-                .collect(),
+            missing_replicas: lacking(&reports, |it| it.counts_callers),
             callers: merged(reports.into_iter().flat_map(|(_, it)| it.callers).collect()),
         }
     }
+}
+
+/// The latest refusals of a principal, and the replicas whose part is missing. This checks no permission.
+pub(crate) async fn latest_refusals(front: &dyn Replica, principal: &str) -> (Vec<Refusal>, Vec<u64>) {
+    let reports = Appendix::of_members(front).await;
+    let missing = lacking(&reports, |it| it.keeps_refusals);
+    (latest_of(principal, reports.into_iter().flat_map(|(_, it)| it.refusals)), missing)
+}
+
+fn lacking(reports: &[(u64, Appendix)], has: fn(&Appendix) -> bool) -> Vec<u64> {
+    reports.iter().filter(|(_, it)| !has(it)).map(|(replica, _)| *replica).collect()
 }

@@ -1,5 +1,6 @@
 //! The whole cell as one replica sees it: the status of all members, what is wrong, and the last minutes.
 
+mod appendix;
 mod round;
 mod history;
 mod status;
@@ -16,13 +17,16 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use self::callers::Appendix;
+use self::appendix::Appendix;
 pub use self::callers::BusiestCallers;
+pub(crate) use self::callers::latest_refusals;
 use self::history::History;
 pub use self::history::Sample;
 use self::round::Round;
 pub use self::status::{CellStatus, Member};
 use crate::admission::callers::{Callers, PERIOD};
+use crate::identity::expiring::ExpiringCredentials;
+use crate::reports::rights::Refusals;
 
 /// How often the members are asked.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -31,6 +35,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub trait Replica: Send + Sync {
     fn cell(&self) -> &Cell;
     fn callers(&self) -> &Callers;
+    fn refusals(&self) -> &Refusals;
+    fn credentials(&self) -> &ExpiringCredentials;
     fn status(&self) -> BoxFuture<'_, StatusReply>;
     /// Completes when the replica stops serving clients.
     fn stopped(&self) -> BoxFuture<'_, ()>;
@@ -65,7 +71,10 @@ impl Overview {
             loop {
                 ticks.tick().await;
                 self.idle_ms();
-                let round = Round::ask(&*self.front, INTERVAL).await;
+                let mut round = Round::ask(&*self.front, INTERVAL).await;
+                self.front
+                    .credentials()
+                    .merge(std::mem::take(&mut round.credentials), round.time_ms() / 1_000);
                 self.history.lock().push(round);
             }
         };

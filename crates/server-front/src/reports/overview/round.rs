@@ -10,12 +10,16 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::Replica;
+use super::appendix::Appendix;
+use crate::identity::expiring::CredentialUse;
 
 /// What the members answered.
 pub(super) struct Round {
     pub(super) asked: Instant,
     pub(super) own: v1::StatusReply,
     pub(super) answers: Vec<(v1::Member, Reply)>,
+    /// What the other members know of the credentials that end soon.
+    pub(super) credentials: Vec<CredentialUse>,
 }
 
 impl Round {
@@ -24,7 +28,13 @@ impl Round {
         let asked = Instant::now();
         let replies =
             join_all(own.members.iter().map(|member| ask(front, &own, member, asked + limit))).await;
-        Round { asked, answers: own.members.iter().cloned().zip(replies).collect(), own }
+        let (replies, credentials): (Vec<_>, Vec<_>) = replies.into_iter().unzip();
+        Round {
+            asked,
+            answers: own.members.iter().cloned().zip(replies).collect(),
+            credentials: credentials.concat(),
+            own,
+        }
     }
 
     pub(super) fn time_ms(&self) -> u64 {
@@ -62,18 +72,31 @@ impl Round {
             true => (member(replica), Reply::Status(Box::new(status(replica)))),
             false => (member(replica), Reply::Failed(String::new())),
         };
-        Round { asked: Instant::now(), own: status(up[0]), answers: (1..=3).map(answer).collect() }
+        Round {
+            asked: Instant::now(),
+            own: status(up[0]),
+            answers: (1..=3).map(answer).collect(),
+            credentials: Vec::new(),
+        }
     }
 }
 
-async fn ask(front: &dyn Replica, own: &v1::StatusReply, member: &v1::Member, deadline: Instant) -> Reply {
+async fn ask(
+    front: &dyn Replica,
+    own: &v1::StatusReply,
+    member: &v1::Member,
+    deadline: Instant,
+) -> (Reply, Vec<CredentialUse>) {
     if member.replica == own.replica {
-        return Reply::Status(Box::new(own.clone()));
+        return (Reply::Status(Box::new(own.clone())), Vec::new());
     }
     let v1::Member { replica, peer_address, client_address, .. } = member.clone();
     match front.cell().report_of(replica, &Member { peer_address, client_address }, deadline).await {
-        PeerReport::Given(report) => Message::decode(report).map_or(Reply::Unsupported, Reply::Status),
-        PeerReport::Unsupported => Reply::Unsupported,
-        PeerReport::Unreachable => Reply::Failed(String::new()),
+        PeerReport::Given(report) => {
+            let appendix = Appendix::decode(&report[..]).unwrap_or_default();
+            (Message::decode(report).map_or(Reply::Unsupported, Reply::Status), appendix.credentials)
+        }
+        PeerReport::Unsupported => (Reply::Unsupported, Vec::new()),
+        PeerReport::Unreachable => (Reply::Failed(String::new()), Vec::new()),
     }
 }

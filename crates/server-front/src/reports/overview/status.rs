@@ -161,6 +161,18 @@ struct ReplicaWarning {
 }
 
 impl CellStatus {
+    /// Adds the notices that depend on the caller.
+    pub fn with_notices(mut self, notices: Vec<v1::Warning>) -> CellStatus {
+        self.problems.extend(notices.into_iter().map(|notice| Finding {
+            severity: Severity::Notice.name(),
+            replica: None,
+            what: notice.text,
+            detail: String::new(),
+            advice: "",
+        }));
+        self
+    }
+
     pub(super) fn of(round: &Round) -> CellStatus {
         let newest = round.statuses().max_by_key(|status| status.applied_index).unwrap_or(&round.own);
         let diagnosis = round.diagnosis();

@@ -5,7 +5,11 @@ use std::time::Duration;
 
 use bramah_cell::Cell;
 use bramah_machine::State;
-use bramah_machine::internal::access::{Store, are_nodes_shared, is_open_to_anonymous, is_shut};
+use bramah_machine::internal::GROUPS_VERSION;
+use bramah_machine::internal::access::{
+    ADMINS, MAX_INCLUDE_DEPTH, MAX_INCLUDED, Store, are_nodes_shared, is_open_to_anonymous, is_shut, members,
+    overlong_acls, uses_groups,
+};
 use bramah_wire::diagnosis::ANONYMOUS;
 use bramah_wire::v1::Warning;
 use parking_lot::Mutex;
@@ -61,12 +65,14 @@ impl AccessSurvey {
     }
 
     fn survey(&self, state: &State) -> Vec<Warning> {
-        let open = Store::ALL
-            .into_iter()
-            .filter(|store| self.admits_strangers && is_open_to_anonymous(state, *store));
+        // A cell without ACLs that refuses strangers is open to all its principals on purpose.
+        let is_mistake = self.admits_strangers || state.uses_acls();
+        let open = Store::ALL.into_iter().filter(|store| is_mistake && is_open_to_anonymous(state, *store));
         let open = Vec::from_iter(open.map(name));
+        let (topic, who) =
+            if self.admits_strangers { (ANONYMOUS, "anonymous callers") } else { (TOPIC, "every principal") };
         let open = (!open.is_empty()).then(|| {
-            format!("anonymous callers may write in {}: `bramah acl audit` shows where, and `bramah acl init --close` closes it", open.join(", in "))
+            format!("{who} may write in {}: `bramah acl audit` shows where, and `bramah acl init --close` closes it", open.join(", in "))
         });
         let shut = Store::ALL.into_iter().filter(|store| is_shut(state, *store)).map(|store| {
             let remedy = match store {
@@ -81,8 +87,27 @@ impl AccessSurvey {
              for both /services/.nodes and /services/.agents"
                 .to_owned()
         });
-        about(ANONYMOUS, open).chain(about(TOPIC, shut.chain(shared))).collect()
+        about(topic, open).chain(about(TOPIC, shut.chain(shared).chain(about_groups(state)))).collect()
     }
+}
+
+fn about_groups(state: &State) -> Option<String> {
+    if uses_groups(state) {
+        // Everybody may read the status, so it names no file.
+        return overlong_acls(state).next().map(|_| {
+            format!(
+                "an ACL includes more than {MAX_INCLUDED} files, or more than {MAX_INCLUDE_DEPTH} levels, and the rest does not \
+                 count: `bramah acl ls` shows the groups"
+            )
+        });
+    }
+    let is_convertible =
+        state.version() >= GROUPS_VERSION && state.uses_acls() && !members(state, ADMINS).is_empty();
+    is_convertible.then(|| {
+        "grants have copies of the administrators' names, and do not follow /acl/admins: `bramah acl convert` shows what it \
+         would change about that"
+            .to_owned()
+    })
 }
 
 fn name(store: Store) -> &'static str {

@@ -5,6 +5,7 @@ pub mod access;
 pub mod mirror_status;
 pub mod move_status;
 pub mod room;
+pub mod quotas;
 mod spares;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,8 @@ use self::room::Room;
 use crate::audit::AuditLog;
 use crate::backups::{self, BackupReports};
 use crate::identity::certificates::CertificateInfo;
+use crate::identity::expiring::ExpiringCredentials;
+use crate::identity::token_keys::TokenKeys;
 use crate::reports::process::panics;
 use crate::transport::encryption::PortTls;
 
@@ -33,6 +36,10 @@ const LOG_TARGET: &str = "bramah_server_front::warnings";
 
 /// Certificates that expire soon or have expired, and files for TLS that cannot be used.
 const CERTIFICATE: &str = "certificate";
+/// Files with token keys that cannot be used, or the lack of any key.
+const TOKEN_KEY: &str = "token_key";
+/// The topic of the notices about callers whose credentials end soon. They have metrics of their own.
+const CLIENT_CREDENTIAL: &str = "client_credential";
 /// Another cell with the same name.
 const OTHER_CELL: &str = "other_cell";
 /// A thread or task that has panicked.
@@ -45,10 +52,11 @@ const MEMBERS: &str = "members";
 const AUDIT_LOG: &str = "audit_log";
 
 /// What warnings can be about. These names are in the status and the metrics.
-pub(crate) const TOPICS: [&str; 20] = [
+pub(crate) const TOPICS: [&str; 21] = [
     PLAIN_TEXT,
     ANONYMOUS,
     CERTIFICATE,
+    TOKEN_KEY,
     backups::TOPIC,
     RETENTION,
     AUDIT_LOG,
@@ -85,6 +93,8 @@ pub struct Warnings {
     /// `None` in a simulation, which has no threads.
     pub access: Option<Arc<AccessSurvey>>,
     pub room: Room,
+    pub token_keys: Arc<TokenKeys>,
+    pub credentials: Arc<ExpiringCredentials>,
     /// Why this replica cannot use the etcd of a live move.
     pub etcd_trouble: Arc<Mutex<Option<String>>>,
 }
@@ -146,8 +156,14 @@ impl Warnings {
         all
     }
 
+    /// The notices about the credentials of callers, at this time in seconds since 1970.
+    pub(crate) fn about_credentials(&self, now: u64) -> impl Iterator<Item = Warning> {
+        about(CLIENT_CREDENTIAL, self.credentials.notices(now))
+    }
+
     async fn of_process(&self) -> Vec<Warning> {
         let mut all = self.about_connections().await;
+        all.extend(about(TOKEN_KEY, self.token_keys.warnings()));
         all.extend(about(PANIC, panics::warning()));
         all.extend(about(AUDIT_LOG, self.audit.as_ref().and_then(AuditLog::problem)));
         all

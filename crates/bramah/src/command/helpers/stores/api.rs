@@ -119,6 +119,11 @@ impl Api {
         self.call(Method::GET, route, Bytes::new()).await
     }
 
+    /// A call that has neither arguments nor a result.
+    pub(crate) async fn post(&self, route: &str) -> Result<(), Failure> {
+        self.call::<Value>(Method::POST, route, Bytes::new()).await.map(drop)
+    }
+
     /// The pages of one of a store's lists, until they have `enough` rows.
     pub(super) async fn rows<T: DeserializeOwned>(
         &self,

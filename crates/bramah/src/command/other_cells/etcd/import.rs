@@ -3,7 +3,7 @@
 use std::fs::File;
 
 use bramah_etcd::Status;
-use bramah_etcd::keyspace::{Error, ImportStep, Record, Totals};
+use bramah_etcd::keyspace::{Error, ImportStep, ROOT, Record, Totals, User};
 use bramah_etcd::methods::IMPORT;
 use bramah_etcd::pb::alarm_request::AlarmAction;
 use bramah_etcd::snapshot::{self, Batches, Reader, import_request};
@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::comparison::Comparison;
-use super::{losses, paged, source};
+use super::{administrators, losses, paged, source};
 use crate::cli::{ImportArgs, Shared};
 use crate::command::helpers::etcd_connection::{Connection, is_denied};
 use crate::numbers::{with_noun, with_separators};
@@ -24,6 +24,8 @@ struct Counts {
     leases: u64,
     users: u64,
     roles: u64,
+    /// What was done for the administrators of the cell.
+    remarks: Vec<String>,
 }
 
 /// What an import reads.
@@ -70,6 +72,8 @@ impl Iterator for Contents {
 struct Import {
     cell: Connection,
     id: u64,
+    /// Those who get a user with the role `root`, unless etcd has one of their name.
+    administrators: Vec<String>,
 }
 
 pub(super) async fn run(shared: &Shared, args: &ImportArgs) -> Result<(), Failure> {
@@ -124,7 +128,14 @@ async fn import(shared: &Shared, args: &ImportArgs) -> Result<(), Failure> {
         }
         (None, None) => return Err(Failure::usage("give --from or --file")),
     };
-    let counts = Import::begin(shared).await?.complete(shared, &mut reader, &name).await?;
+    let administrators = if reader.totals().auth_is_enabled {
+        administrators::needing_users(shared).await?
+    } else {
+        Vec::new()
+    };
+    let counts = Import { administrators, ..Import::begin(shared).await? }
+        .complete(shared, &mut reader, &name)
+        .await?;
     let totals = reader.totals();
     let compared = Comparison::make(shared, args, totals.revision, reader.incomparable());
     let comparison = tokio::select! {
@@ -139,7 +150,11 @@ async fn import(shared: &Shared, args: &ImportArgs) -> Result<(), Failure> {
 
 impl Import {
     async fn begin(shared: &Shared) -> Result<Import, Failure> {
-        let import = Import { cell: Connection::to_cell(shared).await?, id: rand::random() };
+        let import = Import {
+            cell: Connection::to_cell(shared).await?,
+            id: rand::random(),
+            administrators: Vec::new(),
+        };
         import.send(ImportStep::Begin).await.map(|()| import)
     }
 
@@ -165,17 +180,28 @@ impl Import {
 
     async fn add(&self, reader: &mut Contents, name: &str) -> Result<Counts, Failure> {
         let mut counts = Counts::default();
+        let mut missing = self.administrators.clone();
         for batch in Batches::up_to(losses::MAX_REQUEST_BYTES, reader) {
             let batch = batch.map_err(|error| unreadable(name, &error))?;
             for record in &batch {
                 match record {
                     Record::Version(_) => counts.versions += 1,
                     Record::Lease { .. } => counts.leases += 1,
-                    Record::User(..) => counts.users += 1,
+                    Record::User(name, user) => {
+                        counts.users += 1;
+                        if missing.extract_if(.., |it| it == name).count() > 0 && !user.has_role(ROOT) {
+                            counts.remarks.push(administrators::left_out(name));
+                        }
+                    }
                     Record::Role(..) => counts.roles += 1,
                 }
             }
             self.send(ImportStep::Add(batch)).await?;
+        }
+        for name in missing {
+            counts.remarks.push(administrators::added(&name));
+            let user = User { roles: vec![ROOT.to_owned()], ..User::default() };
+            self.send(ImportStep::Add(vec![Record::User(name, user)])).await?;
         }
         Ok(counts)
     }
@@ -218,7 +244,7 @@ impl Import {
                 self.cell.failure(&Error::NotEmpty.into())
             }
             () if is_denied(&status) => failure.with_next(
-                "give the --token-file or --cert-file of a superuser, or of a member of the ACL `etcd`",
+                "give the --token-file or --cert-file of an administrator, of a superuser, or of a member of the ACL `etcd`",
             ),
             () => failure,
         })
@@ -282,6 +308,7 @@ fn report(
         ),
         Err(why) => format!("WARNING: it is unknown whether etcd was written to after the snapshot: {why}"),
     }));
+    lines.extend(counts.remarks.iter().cloned());
     lines.extend(lost.iter().map(|loss| format!("WARNING: {loss}")));
     let etcd_revision = comparison.etcd_revision.clone().and_then(Result::ok);
     let value = json!({
@@ -298,6 +325,7 @@ fn report(
         "not_compared": comparison.hash.as_ref().err().or(comparison.etcd_hash.as_ref().err()),
         "etcd_revision": etcd_revision,
         "losses": lost,
+        "remarks": counts.remarks,
         "written_since": etcd_revision.map(|now| now != totals.revision),
     });
     Printer { json: shared.is_json() }.answer(lines.join("\n"), value)?;

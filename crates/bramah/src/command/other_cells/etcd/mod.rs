@@ -2,6 +2,7 @@
 
 pub(crate) mod keys;
 mod roles;
+mod administrators;
 mod source;
 mod paged;
 mod comparison;
@@ -16,6 +17,11 @@ use bramah_etcd::moving::{Order, SwitchChecks};
 
 use crate::cli::{EtcdCommand, Shared};
 use crate::output::Failure;
+
+/// Whether a live move is known to be under way.
+pub(crate) async fn is_moving_from_etcd(shared: &Shared) -> bool {
+    status::newest(shared).await.is_ok_and(|status| status.etcd_move.is_some())
+}
 
 /// Runs the command.
 pub async fn run(shared: &Shared, command: EtcdCommand) -> Result<(), Failure> {

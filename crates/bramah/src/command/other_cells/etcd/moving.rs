@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::status::{move_json, newest};
-use super::{import, losses, source};
+use super::{administrators, import, losses, source};
 use crate::cli::{EtcdAccess, EtcdUrl, EtcdUser, Shared};
 use crate::command::helpers::connect::tls_settings;
 use crate::command::helpers::etcd_connection::{Connection, is_denied, transport};
@@ -123,6 +123,20 @@ async fn check_no_clients(shared: &Shared) -> Result<(), Failure> {
     }
 }
 
+/// Returns what to tell. The move has ended by now, so a failure here is only a warning.
+async fn keep_administrators(shared: &Shared, user: &EtcdUser) -> Vec<String> {
+    let adding = async {
+        let has_auth = newest(shared).await?.keyspace.is_some_and(|keyspace| keyspace.auth_enabled);
+        if has_auth { administrators::add_after_move(shared, user).await } else { Ok(Vec::new()) }
+    };
+    adding.await.unwrap_or_else(|failure: Failure| {
+        vec![format!(
+            "WARNING: the administrators may lack the keys until `bramah acl convert`: {}",
+            failure.message
+        )]
+    })
+}
+
 pub(super) async fn order(
     shared: &Shared,
     user: &EtcdUser,
@@ -136,7 +150,9 @@ pub(super) async fn order(
     let printer = Printer { json: shared.is_json() };
     let (wanted, done) = match order {
         Order::Finish { discard: false, .. } => {
-            return printer.answer("the cell is not linked with etcd any more", json!({ "state": null }));
+            let remarks = keep_administrators(shared, user).await;
+            let lines = [&["the cell is not linked with etcd any more".to_owned()], &remarks[..]].concat();
+            return printer.answer(lines.join("\n"), json!({ "state": null, "remarks": remarks }));
         }
         Order::Finish { discard: true, .. } => (
             "discarded",

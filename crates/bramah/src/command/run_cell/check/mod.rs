@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use bramah_client::tls::member_name;
 use bramah_client::{ClientBuilder, ReplicaStatus};
+use bramah_server::internal::TokenKeys;
 use bramah_server::internal::shared_settings;
 use bramah_server::probe::PeerProbe;
 use bramah_server::{TokenKey, Tuning};
@@ -26,6 +27,7 @@ use self::finding::{Finding, Verdict};
 use self::members::{Answer, Asking, Member};
 use crate::cli::{ClientTls, ServerArgs, Shared};
 use crate::command::helpers::connect::plain_builder;
+use crate::command::secure::cert::DAY;
 use crate::output::{Failure, Printer};
 use crate::settings::{MemberAddresses, SettingError, Settings, source};
 
@@ -103,7 +105,8 @@ fn identified(
     }
 }
 
-/// A token that lasts long enough for clocks that differ, and whose principal has been given nothing. Blocks.
+/// A token whose principal has been given nothing. It lasts for more than a week, so that the status does not report it as one
+/// that expires soon. Blocks.
 fn own_token(settings: &Settings) -> Option<String> {
     let in_folder = || {
         settings
@@ -116,8 +119,7 @@ fn own_token(settings: &Settings) -> Option<String> {
     };
     let key =
         settings.token_key_file.as_deref().and_then(|file| TokenKey::read(file).ok()).or_else(in_folder)?;
-    key.create("bramah check", Some(crate::command::secure::token::expires(Duration::from_secs(3_600)).ok()?))
-        .ok()
+    key.create("bramah check", Some(crate::command::secure::token::expires(10 * DAY).ok()?)).ok()
 }
 
 /// The settings as `bramah server` reads them, and the files for TLS that they name.
@@ -254,8 +256,14 @@ fn of_settings(settings: &Settings) -> Vec<Finding> {
         ),
         Err(error) => findings.push(Finding::fail("tls", error.to_string(), "")),
     }
-    findings.extend(settings.token_key_file.as_deref().map(|file| match TokenKey::read(file) {
-        Ok(_) => Finding::pass("token key", format!("{} contains a key", file.display())),
+    let file = settings.token_key_file.as_deref();
+    let folder = settings.options.token_keys.as_deref();
+    let place = file.filter(|file| file.exists()).or(folder).or(file);
+    findings.extend(place.map(|place| match TokenKeys::read(file, folder) {
+        Ok(keys) if keys.warnings().is_empty() => {
+            Finding::pass("token key", format!("{} contains a key", place.display()))
+        }
+        Ok(_) => Finding::warn("token key", format!("{} contains no key", place.display()), "put one there"),
         Err(error) => Finding::fail("token key", error.to_string(), ""),
     }));
     findings

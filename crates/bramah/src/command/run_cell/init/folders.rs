@@ -4,6 +4,7 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bramah_server::internal::access::AGENT;
 use tempfile::TempDir;
@@ -22,6 +23,9 @@ use crate::output::Failure;
 pub(super) const ADMIN: &str = "admin";
 /// The principal of Prometheus.
 pub(super) const MONITOR: &str = "prometheus";
+
+/// How long the certificate of a replica lasts.
+pub(super) const MEMBER_VALID: Duration = Duration::from_secs(365 * DAY.as_secs());
 
 const PLAN: &str = "cell.json";
 const KEY: &str = "cell.key";
@@ -119,7 +123,7 @@ impl Folders {
     pub(super) fn replica(&self, number: u64, host: &Host, entrance: Entrance<'_>) -> Result<(), Failure> {
         let folder = self.begin(&host.to_string())?;
         let signed =
-            cert::authority(&self.admin)?.sign_member(&self.cell.name, &[host.to_string()], 365 * DAY)?;
+            cert::authority(&self.admin)?.sign_member(&self.cell.name, &[host.to_string()], MEMBER_VALID)?;
         write(
             &folder,
             "bramah.toml",
@@ -129,6 +133,7 @@ impl Folders {
         write(&folder, "member.pem", SECRET, signed.certificate + &signed.key)?;
         self.copy(&folder, AUTHORITY, PUBLIC)?;
         self.copy(&folder, KEY, SECRET)?;
+        create_folder(&folder.join(texts::FURTHER_KEYS)).map_err(|error| cannot_write(&folder, &error))?;
         write(
             &self.prepared.path().join(ADMIN).join(REPLICAS),
             &number.to_string(),

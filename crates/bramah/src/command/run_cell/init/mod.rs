@@ -9,10 +9,11 @@ use std::path::Path;
 use bramah_server::internal::access::AGENT;
 use serde_json::json;
 
-use self::folders::{ADMIN, Folders, MONITOR};
+use self::folders::{ADMIN, Folders, MEMBER_VALID, MONITOR};
 use self::host::Host;
 use self::texts::{Cell, Entrance};
 use crate::cli::{InitArgs, Shared};
+use crate::command::secure::token;
 use crate::input;
 use crate::output::{Failure, Printer, shell_word};
 use crate::settings::check_cell_name;
@@ -57,7 +58,11 @@ pub fn run(shared: &Shared, args: InitArgs) -> Result<(), Failure> {
     };
     let name = folders.cell.name.clone();
     let written = folders.publish()?;
-    Printer { json: shared.is_json() }.answer(text, json!({ "cell": name, "written": written }))
+    Printer { json: shared.is_json() }.answer(text, json!({ "cell": name, "written": written }))?;
+    if !args.add_agent {
+        token::tell_end(shared, "the certificate of each new replica", Some(token::expires(MEMBER_VALID)?));
+    }
+    Ok(())
 }
 
 fn typed(out: &Path, below: &str) -> String {

@@ -12,6 +12,9 @@ use crate::input;
 use crate::output::shell_word;
 use crate::settings::backups::BackupPlace;
 
+/// In a replica's folder. It is empty, except while the token key is being replaced.
+pub(super) const FURTHER_KEYS: &str = "token-keys";
+
 /// What the administrator's folder remembers for later replicas.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Cell {
@@ -94,6 +97,7 @@ impl Cell {
             ("tls.cert", json!("$FOLDER/member.pem")),
             ("tls.ca", json!("$FOLDER/ca.pem")),
             ("token_key_file", json!("$FOLDER/cell.key")),
+            ("token_keys", json!(format!("$FOLDER/{FURTHER_KEYS}"))),
         ];
         if plan.dns_port.is_some() {
             if !host.is_address() {

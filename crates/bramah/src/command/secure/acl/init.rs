@@ -2,18 +2,19 @@
 
 use bramah_client::{AclNames, Client, Code, Error, Guard, Kind, ReplicaStatus, Stat, TxnOp};
 use bramah_etcd::keyspace::ACL as ETCD;
-use bramah_server::internal::Principal;
 use bramah_server::internal::access::{ADMINS, AGENTS, DISCOVERY};
+use bramah_server::internal::rights::SERVICES;
+use bramah_server::internal::{GROUPS_VERSION, Principal};
 use serde_json::json;
 
 use super::audit::Audit;
+use super::convert::Conversion;
 use super::lists;
 use super::set::etcd_needs_acl;
 use super::subtree::{self, Walked, find};
 use crate::cli::{AclInitArgs, Shared};
 use crate::output::{Failure, Printer};
 
-const SERVICES: &str = "/services";
 const NODES: &str = "/services/.nodes";
 const RUNNING_AGENTS: &str = "/services/.agents";
 
@@ -26,15 +27,21 @@ const ETCD_FILE: &str = "/acl/etcd";
 const FILES_AT_ONCE: usize = 100;
 
 pub(super) async fn run(shared: &Shared, client: &Client, args: &AclInitArgs) -> Result<(), Failure> {
-    let mut admins = if args.close { lists::members(client, ADMINS).await? } else { Vec::new() };
     let status = client.status().await?;
+    let mut admins =
+        if args.close { lists::members(client, ADMINS, |_| status.uses_groups).await? } else { Vec::new() };
     let mut keeps_etcd = false;
+    let mut warnings = Vec::new();
     if args.admins.iter().any(|name| !admins.contains(name)) {
         keeps_etcd = appoint(client, &status, &args.admins).await? && !args.close;
         admins.clone_from(&args.admins);
+        if status.cell_version >= GROUPS_VERSION {
+            warnings.extend(convert(shared, client).await);
+        }
     } else if admins.is_empty() {
         return Err(Failure::usage("the cell has no administrators yet: name them with --admin"));
     }
+    let uses_groups = client.status().await?.uses_groups;
     let mut lines = vec![format!(
         "{} may write /acl, and change the ACL of / and the members; nobody else may",
         admins.join(", ")
@@ -44,9 +51,8 @@ pub(super) async fn run(shared: &Shared, client: &Client, args: &AclInitArgs) ->
             "etcd clients use this cell, so {ETCD_FILE} allows everybody: list their principals there"
         ));
     }
-    let mut warnings = Vec::new();
     if status.consul.is_some() || !args.agents.is_empty() {
-        match reserve_nodes(client, args, &admins).await {
+        match reserve_nodes(client, args, &admins, uses_groups).await {
             Ok(done) => lines.push(done),
             Err(failure) => {
                 warnings.push(format!("Consul's nodes are not reserved for agents: {}", failure.message))
@@ -57,7 +63,11 @@ pub(super) async fn run(shared: &Shared, client: &Client, args: &AclInitArgs) ->
         warnings
             .push("Consul's API no longer ignores tokens that are not Bramah's, but refuses them".to_owned());
     }
-    let walked = if args.close { close(client, &admins).await? } else { Walked::default() };
+    let walked = if args.close { close(client, uses_groups).await? } else { Walked::default() };
+    if args.close && uses_groups {
+        // This opens to the readers what has just been left to the administrators.
+        warnings.extend(convert(shared, client).await);
+    }
     let open = Audit::of(shared, client, &Principal::anonymous()).await;
     match &open {
         Ok(open) => lines.push(open.text()),
@@ -77,6 +87,15 @@ pub(super) async fn run(shared: &Shared, client: &Client, args: &AclInitArgs) ->
     let answer = json!({ "acl": ADMINS, "admins": admins, "keyspace_left_open": keeps_etcd, "anonymous": anonymous, "warnings": warnings });
     Printer { json: shared.is_json() }.answer(lines.join("\n"), answer)?;
     if is_closed { Ok(()) } else { completion }
+}
+
+/// Gives the cell groups. Returns a warning if that fails, because the cell works without them.
+async fn convert(shared: &Shared, client: &Client) -> Option<String> {
+    let converting = async { Conversion::plan(shared, client).await?.make().await };
+    converting
+        .await
+        .err()
+        .map(|failure| format!("run `bramah acl convert`, which has failed here: {}", failure.message))
 }
 
 /// Lists the administrators in `/acl/admins`, and allows only them to write `/acl` and to change the ACL of
@@ -141,9 +160,15 @@ async fn for_consul(client: &Client, status: &ReplicaStatus) -> Vec<TxnOp> {
 
 /// Takes Consul's nodes from those who may register services, because the right to a node reaches all services on it.
 /// Returns what to tell the user.
-async fn reserve_nodes(client: &Client, args: &AclInitArgs, admins: &[String]) -> Result<String, Failure> {
-    let named = args.agents.iter().map(|agent| agent.name().to_owned());
-    lists::add(client, AGENTS, &Vec::from_iter(admins.iter().cloned().chain(named))).await?;
+async fn reserve_nodes(
+    client: &Client,
+    args: &AclInitArgs,
+    admins: &[String],
+    uses_groups: bool,
+) -> Result<String, Failure> {
+    let mut lines = lists::lines_for(client, &[ADMINS], uses_groups).await?;
+    lines.extend(args.agents.iter().map(|agent| lists::name(agent.name())));
+    lists::edit(client, AGENTS, &[], &lines).await?;
     let agents_run = find(client, RUNNING_AGENTS).await?.is_some_and(|directory| directory.children > 0);
     if agents_run && !args.close {
         return Err(Failure::refused(
@@ -169,7 +194,8 @@ async fn reserve_nodes(client: &Client, args: &AclInitArgs, admins: &[String]) -
             "{NODES} keeps its write ACL {writers}; if that lists applications, run `bramah acl set --recursive --write agents` on it and on {RUNNING_AGENTS}"
         )));
     }
-    let agents = lists::members(client, AGENTS).await?;
+    let mut agents = lists::members(client, AGENTS, |_| uses_groups).await?;
+    agents.sort_by_key(|agent| !admins.contains(agent));
     let mut done =
         format!("only those in /acl/agents may run an agent or change Consul's nodes: {}", agents.join(", "));
     if agents_run && agents.iter().all(|agent| admins.contains(agent)) {
@@ -179,27 +205,27 @@ async fn reserve_nodes(client: &Client, args: &AclInitArgs, admins: &[String]) -
 }
 
 /// Gives the administrators each right that everybody has. Rights of named principals stay.
-async fn close(client: &Client, admins: &[String]) -> Result<Walked, Failure> {
+async fn close(client: &Client, uses_groups: bool) -> Result<Walked, Failure> {
     for acl in [ETCD, DISCOVERY] {
-        lists::add(client, acl, admins).await?;
+        lists::edit(client, acl, &[], &lists::lines_for(client, lists::groups_of(acl), uses_groups).await?)
+            .await?;
     }
     for directory in ["/consul", SERVICES] {
         subtree::create(client, directory).await?;
     }
     let rename = |path: &str, old: &AclNames| {
-        let is_of_services =
-            path.strip_prefix(SERVICES).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
         let read = match &*old.read {
-            "" if is_of_services => DISCOVERY,
+            "" if lists::is_within(path, SERVICES) => DISCOVERY,
             "" => ADMINS,
             named => named,
         };
         closed(AclNames { read: read.to_owned(), ..old.clone() })
     };
     let mut walked = subtree::change(client, "/", &rename, false).await?;
+    let admins = lists::lines_for(client, &[ADMINS], uses_groups).await?;
     // This comes last, because the walk may need the rights of everybody.
     for acl in client.list("/acl").await?.iter().filter(|entry| entry.stat.kind == Kind::File) {
-        if let Err(error) = lists::narrow(client, &acl.name, admins).await {
+        if let Err(error) = lists::narrow(client, &acl.name, &admins).await {
             walked.left_out.push((lists::file(&acl.name), error.to_string()));
         }
     }

@@ -1,10 +1,11 @@
 //! `bramah token`: creates keys and tokens without asking the cell, and revokes tokens.
 
-pub(crate) mod revocation;
+mod revocation;
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bramah_server::backup::utc_text;
 use bramah_server::{TokenInfo, TokenKey};
 use rand::RngExt;
 use serde_json::json;
@@ -38,6 +39,7 @@ pub async fn run(shared: &Shared, command: TokenCommand) -> Result<(), Failure> 
             let token = token.map_err(|error| Failure::usage(error.to_string()))?;
             let id = id(&token)?;
             let answer = json!({ "token": token, "id": id, "principal": principal, "expires": expires });
+            tell_end(shared, "the token", expires);
             printer.answer(&token, answer)
         }
         TokenCommand::Create { principal: None, key_file, valid, .. } => {
@@ -45,9 +47,19 @@ pub async fn run(shared: &Shared, command: TokenCommand) -> Result<(), Failure> 
             let token = key(&key_file)?.create_superuser(expires);
             let id = id(&token)?;
             let answer = json!({ "token": token, "id": id, "superuser": true, "expires": expires });
+            tell_end(shared, "the token", Some(expires));
             printer.answer(&token, answer)
         }
         TokenCommand::Revoke { token, principal } => revocation::run(shared, token, principal).await,
+    }
+}
+
+/// Says on standard error when a credential ends, so that it does not get into the file with a token. JSON has a field for this.
+pub(crate) fn tell_end(shared: &Shared, credential: &str, expires: Option<u64>) {
+    match expires {
+        _ if shared.is_json() => {}
+        Some(end) => eprintln!("{credential} expires at {}", utc_text(end.saturating_mul(1_000))),
+        None => eprintln!("{credential} does not expire"),
     }
 }
 

@@ -64,11 +64,7 @@ pub(super) async fn run(
 }
 
 /// The generation that a new token of a principal needs, by the list at this path.
-pub(in crate::command) async fn generation_in(
-    client: &Client,
-    list: &str,
-    principal: &Principal,
-) -> Result<u64, Error> {
+async fn generation_in(client: &Client, list: &str, principal: &Principal) -> Result<u64, Error> {
     Ok(token_generation(&edited_file::read(client, list).await?.0, principal))
 }
 
@@ -88,7 +84,8 @@ impl Revoked {
         if matches!(self, Self::Below { .. }) {
             require_generations(shared, &list.addresses).await?;
         }
-        Ok(edited_file::edit(client, &list.path, |contents| Some(self.added_to(contents, now))).await?)
+        edited_file::edit(client, &list.path, |contents| Some(self.added_to(contents, now))).await?;
+        Ok(())
     }
 
     fn added_to(&self, list: &[u8], now: u64) -> String {

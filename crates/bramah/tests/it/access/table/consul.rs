@@ -3,18 +3,18 @@
 use bramah_server::internal::consul_routes;
 use serde_json::json;
 
-use super::Allowed::{self, Admins, Everybody, Filtered, Identified, Owner};
+use super::Allowed::{self, Admins, Everybody, Filtered, Identified, Owner, Readers};
 use super::{SECRET, Seen, Table};
 use crate::consul::dns::{A, resolve, until_resolved};
 
 /// The route, the rest of the path, and the body. Later rows use what the owner has made in earlier ones.
 const ROWS: &[(Allowed, &str, &str, &str)] = &[
     (Owner, "PUT kv/", "pay/a?acquire=SESSION", "classified"),
-    (Owner, "GET kv/", "pay/a?raw", ""),
+    (Readers, "GET kv/", "pay/a?raw", ""),
     (Filtered, "GET kv/", "?keys", ""),
     (Filtered, "GET kv/", "?recurse", ""),
     (Owner, "PUT txn", "", r#"[{"KV":{"Verb":"set","Key":"pay/b"}}]"#),
-    (Owner, "PUT txn", "", r#"[{"KV":{"Verb":"get","Key":"pay/b"}}]"#),
+    (Readers, "PUT txn", "", r#"[{"KV":{"Verb":"get","Key":"pay/b"}}]"#),
     (Filtered, "PUT txn", "", r#"[{"KV":{"Verb":"get-tree","Key":"p"}}]"#),
     (Owner, "DELETE kv/", "pay/b?recurse", ""),
     (Identified, "PUT session/create", "", ""),

@@ -5,7 +5,7 @@ use bramah_etcd::pb;
 use bytes::Bytes;
 use prost::Message;
 
-use super::Allowed::{self, Admins, Everybody, Identified, Owner};
+use super::Allowed::{self, Admins, Everybody, Identified, Owner, Readers};
 use super::{SECRET, Table, Verdict, http2};
 
 const KEY: Bytes = Bytes::from_static(b"/pay/a");
@@ -25,9 +25,9 @@ pub(super) fn rows(table: &mut Table<'_>) {
     let put = pb::PutRequest { key: KEY, value: SECRET.into(), ..Default::default() };
     table.etcd(Owner, &[DeleteRange], pb::DeleteRangeRequest { key: KEY, ..Default::default() });
     table.etcd(Owner, &[Put], put);
-    table.etcd(Owner, &[Range, RangeStream], pb::RangeRequest { key: KEY, ..Default::default() });
+    table.etcd(Readers, &[Range, RangeStream], pb::RangeRequest { key: KEY, ..Default::default() });
     table.etcd(
-        Owner,
+        Readers,
         &[Txn],
         pb::TxnRequest {
             compare: vec![pb::Compare { key: KEY, ..Default::default() }],
@@ -38,7 +38,7 @@ pub(super) fn rows(table: &mut Table<'_>) {
         key: KEY,
         ..Default::default()
     });
-    table.etcd(Owner, &[Watch], pb::WatchRequest { request_union: Some(create) });
+    table.etcd(Readers, &[Watch], pb::WatchRequest { request_union: Some(create) });
 
     let grant = pb::LeaseGrantRequest { id: LEASE, ttl: 600 };
     assert_eq!(http2::call(table.site, "given nothing", LeaseGrant.path(), &grant).0, Verdict::Denied);
@@ -54,20 +54,22 @@ pub(super) fn rows(table: &mut Table<'_>) {
         rev: table.revisions()[1] as i64,
         lease: LEASE,
     };
-    table.etcd(Owner, &[Leader, Observe], pb::LeaderRequest { name: ELECTION });
+    table.etcd(Readers, &[Leader, Observe], pb::LeaderRequest { name: ELECTION });
     table.etcd(Owner, &[Lock], pb::LockRequest { name: "/pay/lock".into(), lease: LEASE });
     table.etcd(
         Owner,
         &[Proclaim, Resign],
         pb::ProclaimRequest { leader: Some(leader), value: SECRET.into() },
     );
-    table.etcd(Owner, &[LeaseTimeToLive], pb::LeaseTimeToLiveRequest { id: LEASE, keys: true });
-    table.etcd(Owner, &[LeaseLeases, LeaseKeepAlive, LeaseRevoke], pb::LeaseId { id: LEASE });
+    table.etcd(Readers, &[LeaseTimeToLive], pb::LeaseTimeToLiveRequest { id: LEASE, keys: true });
+    table.etcd(Readers, &[LeaseLeases], ());
+    table.etcd(Owner, &[LeaseKeepAlive, LeaseRevoke], pb::LeaseId { id: LEASE });
     table.etcd(Owner, &[Unlock], pb::UnlockRequest { key: "/pay/lock/7".into() });
 
     let name = |name: &str| pb::Name { name: name.to_owned() };
-    table.etcd(Owner, &[UserGet], name("pay"));
-    table.etcd(Owner, &[RoleGet], name("grant:pay"));
+    let user = if table.is_pay_administrator { "web" } else { "pay" };
+    table.etcd(Owner, &[UserGet], name(user));
+    table.etcd(Owner, &[RoleGet], name(&format!("grant:{user}")));
     // All these requests begin with a name.
     table.etcd(
         Admins,

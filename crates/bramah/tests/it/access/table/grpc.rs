@@ -6,7 +6,7 @@ use bramah_wire::v1::operation::Operation;
 use bramah_wire::{mirrors, sessions, v1};
 use prost::Message;
 
-use super::Allowed::{self, Admins, Everybody, Filtered, Owner};
+use super::Allowed::{self, Admins, Everybody, Filtered, Owner, Readers};
 use super::{SECRET, Seen, Table, Verdict, http2};
 use crate::docs::repository;
 
@@ -51,9 +51,9 @@ pub(super) fn rows(table: &mut Table<'_>) {
         source: Some(source.clone()),
         ..Default::default()
     };
-    table.grpc(Owner, "/bramah.mirrors.v1.Mirrors/Summarize", source.clone());
+    table.grpc(Readers, "/bramah.mirrors.v1.Mirrors/Summarize", source.clone());
     table.grpc(
-        Owner,
+        Readers,
         "/bramah.mirrors.v1.Mirrors/Follow",
         mirrors::FollowRequest { source: Some(source), history, checksums: vec![0], ..Default::default() },
     );
@@ -99,21 +99,21 @@ fn operations(table: &mut Table<'_>) {
     });
     for (allowed, (name, operation)) in [
         (Owner, operation!(SetContents, path: "/pay/file", contents: SECRET)),
-        (Owner, operation!(GetContents, path: "/pay/file")),
-        (Owner, operation!(GetStat, path: "/pay/file")),
-        (Owner, operation!(CheckSequencer, sequencer: sequencer)),
+        (Readers, operation!(GetContents, path: "/pay/file")),
+        (Readers, operation!(GetStat, path: "/pay/file")),
+        (Readers, operation!(CheckSequencer, sequencer: sequencer)),
         (Admins, operation!(SetAcl, path: "/pay/file", names: v1::AclNames::default())),
         (Owner, operation!(Delete, path: "/pay/file")),
         (Owner, operation!(CreateDirectory, path: "/pay/directory")),
         (Owner, operation!(DeleteTree, path: "/pay/directory")),
-        (Owner, operation!(ReadDirectory, path: "/pay")),
-        (Owner, operation!(GetQuota, path: "/pay")),
+        (Readers, operation!(ReadDirectory, path: "/pay")),
+        (Readers, operation!(GetQuota, path: "/pay")),
         (Admins, operation!(SetQuota, path: "/pay")),
         (Owner, operation!(Increment, path: "/pay/counter", create: true)),
         (Owner, operation!(ResetCounter, path: "/pay/counter")),
-        (Owner, operation!(GetCounter, path: "/pay/counter")),
+        (Readers, operation!(GetCounter, path: "/pay/counter")),
         (Owner, operation!(Txn, then: [v1::TxnOperation { operation: Some(step) }])),
-        (Owner, operation!(DeclareCache, path: "/pay")),
+        (Readers, operation!(DeclareCache, path: "/pay")),
         (Filtered, operation!(ListLocks, below: "/")),
         (Everybody, operation!(ListSessions)),
         // These need a session, so here they must only have no effect.

@@ -5,37 +5,37 @@ use std::collections::BTreeMap;
 use http::Request;
 use serde_json::json;
 
-use super::Allowed::{self, Admins, Everybody, Filtered, Identified, Owner};
-use super::{SECRET, Seen, Table, http2};
+use super::Allowed::{self, Admins, Everybody, Filtered, Identified, Overseers, Owner, Readers};
+use super::{CALLERS, SECRET, Seen, Table, http2};
 
 /// The route, what takes the place of its placeholders, and the body.
 const ROWS: &[(Allowed, &str, &str, &str)] = &[
     (Owner, "PUT files/{path}", "pay/file", "classified"),
-    (Owner, "GET files/{path}", "pay/file", ""),
-    (Owner, "GET nodes/{path}", "pay/file", ""),
-    (Owner, "GET acls/{path}", "pay/file", ""),
+    (Readers, "GET files/{path}", "pay/file", ""),
+    (Readers, "GET nodes/{path}", "pay/file", ""),
+    (Readers, "GET acls/{path}", "pay/file", ""),
     (Admins, "PUT acls/{path}", "pay/file", r#"{"read":"","write":"","change_acl":""}"#),
-    (Owner, "GET quotas/{path}", "pay", ""),
+    (Readers, "GET quotas/{path}", "pay", ""),
     (Admins, "PUT quotas/{path}", "pay", r#"{"nodes":1}"#),
-    (Owner, "GET directories/{path}", "pay?contents=true", ""),
-    (Owner, "GET tree/{path}", "pay", ""),
-    (Owner, "GET watch/{path}", "pay?recursive=true", ""),
+    (Readers, "GET directories/{path}", "pay?contents=true", ""),
+    (Readers, "GET tree/{path}", "pay", ""),
+    (Readers, "GET watch/{path}", "pay?recursive=true", ""),
     (Owner, "DELETE files/{path}", "pay/file", ""),
     (Owner, "PUT directories/{path}", "pay/directory", ""),
     (Owner, "DELETE directories/{path}", "pay/directory", ""),
     (Owner, "POST counters/{path}", "pay/counter", ""),
     (Owner, "PUT counters/{path}", "pay/counter?value=1", ""),
-    (Owner, "GET counters/{path}", "pay/counter", ""),
+    (Readers, "GET counters/{path}", "pay/counter", ""),
     (Owner, "DELETE counters/{path}", "pay/counter", ""),
     (Owner, "POST transactions", "", r#"{"then":[{"set":{"path":"/pay/file","contents":""}}]}"#),
-    (Owner, "POST transactions", "", r#"{"if":[{"exists":"/pay/file"}]}"#),
+    (Readers, "POST transactions", "", r#"{"if":[{"exists":"/pay/file"}]}"#),
     (Owner, "DELETE nodes/{path}", "pay/file", ""),
     (Owner, "POST locks/{path}", "pay/lock", ""),
     (Filtered, "GET locks/{path}", "pay", ""),
     (Everybody, "DELETE locks/{path}", "pay/lock", ""),
-    (Owner, "POST sequencers/check", "", r#"{"sequencer":SEQUENCER}"#),
+    (Readers, "POST sequencers/check", "", r#"{"sequencer":SEQUENCER}"#),
     (Owner, "POST elections/{path}", "pay/leader", "classified"),
-    (Owner, "GET elections/{path}", "pay/leader", ""),
+    (Readers, "GET elections/{path}", "pay/leader", ""),
     (Everybody, "DELETE elections/{path}", "pay/leader", ""),
     (
         Owner,
@@ -43,21 +43,21 @@ const ROWS: &[(Allowed, &str, &str, &str)] = &[
         "pay/a",
         r#"{"address":"127.0.0.1","port":1,"tags":["classified"]}"#,
     ),
-    (Owner, "GET services/{service}", "pay", ""),
+    (Readers, "GET services/{service}", "pay", ""),
     (Identified, "GET services", "", ""),
     (Filtered, "GET prometheus/targets", "", ""),
     (Owner, "DELETE services/{service}/{instance}", "pay/a", ""),
     (Owner, "GET routes", "", ""),
     (Owner, "GET routes/{table}", "pay", ""),
     (Identified, "GET keyspace", "", ""),
-    (Owner, "GET keyspace/key", "?key=/pay/a", ""),
-    (Owner, "GET keyspace/keys", "?prefix=/pay/", ""),
+    (Readers, "GET keyspace/key", "?key=/pay/a", ""),
+    (Readers, "GET keyspace/keys", "?prefix=/pay/", ""),
     (Everybody, "GET consul", "", ""),
-    (Owner, "GET consul/key", "?key=pay/a", ""),
+    (Readers, "GET consul/key", "?key=pay/a", ""),
     (Filtered, "GET consul/keys", "", ""),
     (Filtered, "GET consul/sessions", "", ""),
     (Identified, "GET consul/hosts", "", ""),
-    (Owner, "GET stores/usage", "?store=tree&prefix=/pay", ""),
+    (Readers, "GET stores/usage", "?store=tree&prefix=/pay", ""),
     (Filtered, "GET stores/usage", "?store=etcd&prefix=/pay/", ""),
     (Filtered, "GET stores/usage", "?store=consul&prefix=pay/", ""),
     (Filtered, "GET stores/locks", "?store=tree", ""),
@@ -70,6 +70,10 @@ const ROWS: &[(Allowed, &str, &str, &str)] = &[
     (Filtered, "GET stores/quotas", "?store=consul", ""),
     (Admins, "PUT stores/quotas", "", r#"{"store":"etcd","prefix":"/pay/"}"#),
     (Admins, "PUT stores/quotas", "", r#"{"store":"consul","prefix":"pay/"}"#),
+    (Overseers, "GET principals", "", ""),
+    (Identified, "GET rights", "", ""),
+    (Owner, "GET rights", "?principal=pay", ""),
+    (Admins, "POST groups", "", ""),
     (Admins, "GET callers", "", ""),
     (Admins, "GET backup", "", ""),
     (Admins, "POST members", "", r#"{"remove":[9]}"#),
@@ -97,14 +101,13 @@ pub(super) fn rows(table: &mut Table<'_>) {
     let open = |caller: &str, lease_ms: u32| {
         api(caller).send("POST", &format!("/v1/sessions?lease_ms={lease_ms}"), "").json()
     };
-    site.admin("acl grant pay --no-token --directory /routes");
     api("pay").put("files/routes/pay", "");
     let of_consul = site.api("pay").session(json!({ "Name": SECRET }));
     site.api("pay").put(&format!("kv/pay/{SECRET}-lock?acquire={of_consul}"), "").ok();
     api("pay").contend_in_etcd(&format!("/pay/{SECRET}"), 0xabc);
     site.admin(&format!("quota set --keys /pay/{SECRET} --bytes 1MiB"));
     site.admin(&format!("quota set --consul pay/{SECRET} --bytes 1MiB"));
-    let sessions = BTreeMap::from(["", "web", "pay"].map(|caller| (caller, open(caller, 60_000))));
+    let sessions = BTreeMap::from(CALLERS.map(|caller| (caller, open(caller, 60_000))));
     let session = |caller: &str| sessions[caller]["session"].as_str().unwrap();
     let holder = api("pay").with(&format!("Bramah-Session: {}", session("pay")));
     let [_, held] =
