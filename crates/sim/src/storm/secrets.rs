@@ -67,7 +67,13 @@ pub(super) async fn hide_and_probe(application: Application, by_writes: bool) {
             pry(pries, if by_writes { QUESTIONS } else { READS }).await;
         }
     };
-    tokio::join!(hide(application, ready), pry);
+    let leavers = application.clone();
+    let leave = async move {
+        if by_writes {
+            super::groups::admit_and_remove(leavers).await;
+        }
+    };
+    tokio::join!(hide(application, ready), pry, leave);
 }
 
 /// Hides, changes and deletes data. First it reports that the hidden directory exists.
