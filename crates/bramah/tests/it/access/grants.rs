@@ -70,6 +70,31 @@ fn a_grant_only_adds_and_a_revocation_says_what_remains() {
 }
 
 #[test]
+fn a_shared_subdirectory_stays_readable_for_its_team_and_a_later_grant_above_it_warns() {
+    for site in both() {
+        site.grant("shop --directory /apps/shop");
+        site.grant("reports --read-only --directory /apps/shop/reports");
+        assert!(
+            site.may("shop", "set /apps/shop/reports/a 1") && site.may("shop", "get /apps/shop/reports/a")
+        );
+        assert_eq!(warnings(&site.grant("shop --directory /apps/shop")), "[]");
+        let later = warnings(&site.grant("later --directory /apps/shop"));
+        assert_has(&later, &["later may not read /apps/shop/reports, which"]);
+        assert!(!later.contains("may not write"), "{later}");
+    }
+}
+
+#[test]
+fn a_public_service_is_no_remaining_right_and_etcds_root_stays() {
+    let site = Site::open(&CLOSED);
+    site.grant("web --service web --public --keys /web/");
+    assert_eq!(warnings(&site.admin("acl revoke web")), "[]");
+    assert_has(&warnings(&site.admin("acl revoke root")), &["needs its user root"]);
+    let misspelt = json(&site.apply("[principals.amdin]\nadmin = true", " --prune --dry-run"));
+    assert_has(&warnings(&misspelt), &["you (admin) are no administrator"]);
+}
+
+#[test]
 fn all_services_are_those_before_and_after_the_grant_and_no_nodes() {
     for (site, flags) in both().into_iter().zip(["--all-services", "--directory /services"]) {
         site.grant("early --service early");

@@ -40,6 +40,9 @@ pub(super) async fn run(shared: &Shared, client: &Client, args: &AclApplyArgs) -
     }
     let mut surplus = removals(&wanted, &cell, &quotas, caller);
     if args.prune {
+        if surplus.contains(&Change::Revoke(caller.to_owned(), Privilege::of(PrivilegeKind::Admin), false)) {
+            editor.tree.warnings.push(format!("by this file, you ({caller}) are no administrator any more"));
+        }
         for change in surplus.iter().filter(|_| !args.dry_run) {
             make(change, &mut editor, &api, &wanted).await?;
         }

@@ -7,6 +7,7 @@ use bramah_server::internal::Principal;
 use bramah_server::internal::rights::{Privilege, PrivilegeKind, SERVICES};
 use serde_json::{Value, json};
 
+use super::lists::is_within;
 use crate::cli::Shared;
 use crate::command::helpers::connect::builder;
 use crate::command::helpers::table;
@@ -156,9 +157,10 @@ impl Audit {
     /// What the principal may still do of a privilege, or at all.
     pub(super) fn remaining_of(&self, privilege: Option<&Privilege>) -> Option<String> {
         let Some(privilege) = privilege else {
-            return described(
-                self.reply.entitlements.iter().filter(|it| it.read || it.write || it.administer),
-            );
+            // A principal that is in no ACL file reads only those services that are public on purpose.
+            let is_service = |it: &Entitlement| it.store() == Store::Tree && is_within(&it.part, SERVICES);
+            let remains = |it: &&Entitlement| it.write || it.administer || (it.read && !is_service(it));
+            return described(self.reply.entitlements.iter().filter(remains));
         };
         let (store, prefix) = extent_of(privilege);
         // Any grant lies below `/`, and a public service below the registry, but neither is a rest of these privileges.

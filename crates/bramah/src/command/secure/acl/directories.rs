@@ -1,8 +1,11 @@
 //! Gives directories ACLs of their own, and makes services public.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
 use bramah_client::{AclNames, Client};
 use bramah_server::internal::Right;
-use bramah_server::internal::access::{ADMINS, ADMINS_AND_READERS, AclLine, DISCOVERY, READERS};
+use bramah_server::internal::access::{ADMINS, ADMINS_AND_READERS, AclLine, DISCOVERY, EVERYBODY, READERS};
 use bramah_server::internal::rights::{ALL_SERVICES, Privilege, PrivilegeKind, SERVICES, acl_of, parse_acl};
 
 use super::lists::{self, is_within};
@@ -42,10 +45,12 @@ impl Directories<'_> {
         // Consul's keys exist without their directory.
         let is_unused = self.create(path).await? && !path.starts_with("/consul/");
         let old = self.client.stat(path).await?.acl;
+        // A team that shares a part of its directory for reading goes on writing there, so it must go on reading too.
+        let is_shared = is_service || (privilege.read_only && parse_acl(&old.read).is_some());
         let read = match &*old.read {
             "" | DISCOVERY if is_service => old.read.clone(),
             former => {
-                self.own_acl(Right::Read, path, former, is_unused && !is_service, &[lists::name(principal)])
+                self.own_acl(Right::Read, path, former, is_unused && !is_shared, &[lists::name(principal)])
                     .await?
             }
         };
@@ -55,7 +60,30 @@ impl Directories<'_> {
                 self.own_acl(Right::Write, path, &old.write, is_unused, &[lists::name(principal)]).await?
             }
         };
-        self.rename(path, &|_, own| renamed(own, &old, &read, &write)).await
+        let rights = if privilege.read_only { &[Right::Read][..] } else { &[Right::Read, Right::Write] };
+        let first_nodes = RefCell::new(BTreeMap::new());
+        let rename = |node: &str, own: &AclNames| {
+            let new = renamed(own, &old, &read, &write);
+            for (right, acl) in rights.iter().zip([&new.read, &new.write]) {
+                let key = (right.to_string(), acl.clone());
+                first_nodes.borrow_mut().entry(key).or_insert_with(|| node.to_owned());
+            }
+            new
+        };
+        self.rename(path, &rename).await?;
+        for ((right, acl), node) in first_nodes.into_inner() {
+            if ![&read, &write].contains(&&acl) && !self.allows(&acl, principal).await? {
+                self.warnings.push(format!(
+                    "{principal} may not {right} {node}, which has the ACL {acl} of its own; it needs a grant of its own"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn allows(&self, acl: &str, principal: &str) -> Result<bool, Failure> {
+        let is_listed = |members: Vec<String>| members.iter().any(|it| it == principal || it == EVERYBODY);
+        Ok(acl.is_empty() || is_listed(lists::members(self.client, acl, |_| self.uses_groups).await?))
     }
 
     /// Lets a principal write every service, also those to come and those that were granted to others.

@@ -224,6 +224,10 @@ impl<'a> Editor<'a> {
     /// Removes a principal from etcd's Auth and from every ACL file, also from those that were written by hand.
     pub(super) async fn take_all(&mut self, principal: &str) -> Result<(), Failure> {
         let of_etcd = match self.has_auth {
+            true if principal == ROOT => {
+                self.tree.warnings.push("etcd's Auth needs its user root, so that user stays".to_owned());
+                Ok(())
+            }
             true => async { self.roles().await?.remove_user(principal).await }.await,
             false => Ok(()),
         };

@@ -28,7 +28,7 @@ pub async fn run(shared: &Shared, command: TokenCommand) -> Result<(), Failure> 
         TokenCommand::Key { file } => {
             make_key(&file)?;
             let text = format!(
-                "created the key {0}; set it as token_key_file on every replica, or as --acme-key-file on every proxy",
+                "created the key {0}; give it to every replica as token_key_file or in token_keys, or set it as --acme-key-file on every proxy",
                 file.display()
             );
             printer.answer(text, json!({ "key_file": file }))
