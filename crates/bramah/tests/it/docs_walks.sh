@@ -218,7 +218,7 @@ walk_permissions() {
     . west/admin/env
     wait_until serves
     for number in 1 2 3 4 5; do run sh-$number; done
-    BRAMAH_TOKEN_FILE= bramah set --keys /service/a b --user patroni --password-file patroni.password
+    env -u BRAMAH_TOKEN_FILE bramah set --keys /service/a b --user patroni --password-file patroni.password
     [[ $(bramah acl ls) != *bob* ]]
     run sh-6
     bramah --token-file shop.token counter incr /apps/shop/orders
