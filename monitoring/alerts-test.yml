@@ -209,6 +209,22 @@ tests:
           - labels: '{alertname="BramahReplicaDown", instance="c"}'
             value: 1
 
+  - name: a member that is no target has died
+    interval: 1m
+    input_series:
+      - series: 'up{job="bramah", instance="a"}'
+        values: '1+0x60'
+      - series: 'bramah_peer_link_up{job="bramah", instance="a", peer="2"}'
+        values: '1+0x60'
+      - series: 'bramah_peer_link_up{job="bramah", instance="a", peer="4"}'
+        values: '0+0x60'
+    promql_expr_test:
+      - expr: count by (alertname, peer) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - labels: '{alertname="BramahMemberUnreachable", peer="4"}'
+            value: 1
+
   - name: an upgrade was forgotten
     interval: 1m
     input_series:

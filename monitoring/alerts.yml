@@ -37,6 +37,20 @@ groups:
           summary: "The replica at {{ $labels.instance }} cannot reach replica {{ $labels.peer }}, which is running"
           runbook: docs/monitoring.md#bramahpeerlinkdown
 
+      - alert: BramahMemberUnreachable
+        # For a member that is no target of Prometheus. While a target is down, BramahReplicaDown fires instead.
+        expr: >-
+          max by (job, cell, peer) (bramah_peer_link_up) == 0
+          unless on (job, cell, peer)
+          label_replace(up * on (job, instance) group_left (replica) bramah_build_info, "peer", "$1", "replica", "(.+)")
+          unless on (job, cell) up == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "No replica of {{ $labels.job }} reaches replica {{ $labels.peer }}"
+          runbook: docs/monitoring.md#bramahmemberunreachable
+
       - alert: BramahReplicaTrouble
         expr: bramah_trouble == 1
         for: 2m

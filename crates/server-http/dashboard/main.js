@@ -12,7 +12,7 @@ import { prose } from "./parts/text.js";
 import { findings } from "./overview/findings.js";
 import { OneReplica } from "./overview/replica.js";
 import { Overview } from "./overview/view.js";
-import { SILENCE, STATES } from "./overview/verdict.js";
+import { SILENCE, STATES, signInElsewhere } from "./overview/verdict.js";
 import { Files } from "./files/view.js";
 import { Consul } from "./keyspace/consul.js";
 import { Keyspace } from "./keyspace/view.js";
@@ -59,6 +59,9 @@ function useRoute() {
 
 /** @param {Polled<Status>} cell @param {boolean} onOverview The overview reports problems itself. */
 function notices({ data: status, problem }, onOverview) {
+  if (problem?.elsewhere) {
+    return !onOverview && html`<p class="dot warn">This replica does not answer. ${signInElsewhere(problem.elsewhere)}</p>`;
+  }
   // Each view asks to sign in by itself.
   if (problem?.status === 401) return null;
   if (problem) return !onOverview && html`<p class="dot bad">${SILENCE.title} This page keeps trying.</p>`;

@@ -62,6 +62,23 @@ test("a replica that requires an identity asks a visitor to sign in, and reports
   await sees(page, ".problems", /disagree on require_identity/);
 });
 
+test("when the replica of the page dies, and the others want a token, it links to one of them", async (t) => {
+  const strict = new Cell();
+  t.after(() => strict.stop());
+  await strict.start();
+  for (const number of [2, 3]) {
+    await strict.kill(number);
+    strict.startReplica(number, "--require-identity");
+    await eventually(() => strict.run("--addresses", strict.origin(number), "ready"));
+  }
+  const page = await open(t, "", { origin: strict.origin() });
+  await page.locator(".counters").waitFor();
+  await strict.kill(1);
+  await sees(page, "h1", "This replica does not answer.");
+  await page.getByRole("link", { name: "Sign in at replica 2" }).click();
+  await sees(page, "h1", "Sign in to see this cell.");
+});
+
 test("an administrator sees all principals and a full quota, and a team member finds the team's data", async (t) => {
   const closed = new Cell();
   t.after(() => closed.stop());

@@ -13,7 +13,7 @@ use crate::support::wait;
 const WALKS: &str = include_str!("docs_walks.sh");
 
 /// Pages whose `sh` blocks need more than the binary and one machine, or only run cargo.
-const WITHOUT_WALK: [&str; 8] = [
+const WITHOUT_WALK: [&str; 7] = [
     "conformance",
     "etcd-kubernetes",
     "etcd-patroni",
@@ -21,7 +21,6 @@ const WITHOUT_WALK: [&str; 8] = [
     "http-examples",
     "installing",
     "kubernetes",
-    "regions",
 ];
 
 /// The exit code of a walk that has printed why it was left out.
@@ -97,6 +96,7 @@ walks!(
     permissions,
     sharing,
     proxy,
+    regions,
     routes,
     sessions,
     tls

@@ -63,6 +63,19 @@ start_alone() {
     wait_until serves
 }
 
+# Starts these replicas from the folders of `bramah init --cell west`, with their data where the systemd unit has it.
+start_closed() {
+    for machine; do
+        STATE_DIRECTORY=$PWD/var/lib/$machine/bramah bramah server --config "west/10.0.0.$machine/bramah.toml"
+    done
+    . west/admin/env
+}
+
+stop_all() {
+    kill -KILL $(jobs -p) || true
+    wait || true
+}
+
 # Stops the command that was started last.
 stop_last() {
     kill $!
@@ -125,8 +138,7 @@ walk_operating() {
     # The verdicts on disk and clock depend on the machine.
     wait_until eval "{ run sh-10 || true; } | grep '^PASS  members: replica 4 answers at its client'"
 
-    kill -KILL $(jobs -p) || true
-    wait || true
+    stop_all
     start 2 3
     run sh-11
     wait_until is_healthy
@@ -148,18 +160,68 @@ walk_tls() {
 }
 
 walk_lost_majority() {
-    start 2 3 1
+    bramah init --cell west 10.0.0.1 10.0.0.2 10.0.0.3
+    cp west/10.0.0.1/ca.pem etc/bramah
+    start_closed 1 2 3
     wait_until is_healthy
-    bramah set /greeting hello
-    wait_until bramah --addresses 10.0.0.1:7501 get /greeting
-    kill -KILL $(jobs -p)
-    wait || true
-    run sh-1 <<<west
-    start 1
+    bramah acl grant shop --directory /shop
+    bramah --token-file shop.token set /shop/greeting hello
+    wait_until bramah --addresses 10.0.0.1:7501 get /shop/greeting
+    stop_all
+    (unset "${!BRAMAH_@}" && run sh-1 <<<west)
+    start_closed 1
     wait_until serves
-    rm -r var/lib/2/bramah
-    MACHINE=2 run sh-2
-    bramah get /greeting | grep hello
+    run sh-2
+    bramah --addresses 10.0.0.4:7501 --token-file shop.token get /shop/greeting | grep hello
+
+    unset "${!BRAMAH_@}"
+    bramah server --join 10.0.0.1:7502 --cell west --replica 9 --data plain --clients-listen 10.0.0.2:7501 \
+        --peers-listen 10.0.0.2:7502 2>plain.log
+    wait_until grep '10.0.0.1:7502 speaks only TLS' plain.log
+}
+
+# Each cell has one replica here, and keeps its backups in a folder.
+walk_regions() {
+    ip address add 10.1.0.1/32 dev lo
+    mkdir mnt/backups/{east,west}
+    eval "$(block sh-1 | sed -E "s# 10\.[01]\.0\.[23]##g; s#s3://#$PWD/mnt/#")"
+    bramah server --config west/10.1.0.1/bramah.toml
+    bramah server --config east/10.0.0.1/bramah.toml
+    for cell in east west; do . $cell/admin/env && wait_until serves; done
+    run sh-2
+    east() { bramah --addresses $EAST "$@"; }
+    west() { bramah --addresses $WEST "$@"; }
+    east --token-file app.token set --keys app/stock 4
+    wait_until west --token-file app.token get --keys app/stock
+    run sh-3
+    west --token-file app.token set --keys app/stock 5
+    eval "$(block sh-3 | sed s/WEST/EAST/)"
+
+    # The mirror of a directory is there before its grant, and the mount after it.
+    east acl grant shop --directory /apps/shop --directory /reports
+    east --token-file shop.token set /apps/shop/colour blue
+    west mirror add --from east /apps/shop
+    wait_until eval '! west ls /apps/shop'
+    west acl grant shop --directory /apps/shop --directory /reports
+    wait_until west --token-file shop.token get /apps/shop/colour
+    west mirror switch /apps/shop
+    west --token-file shop.token set /apps/shop/colour red
+    east mount add /reports west
+    east --token-file shop.token set /reports/a one
+    west get /reports/a | grep one
+
+    west mirror pause --keys app/
+    east set --keys app/order-7 paid
+    stop_last
+    run sh-4
+    west --token-file app.token set --keys app/stock 9
+    (unset "${!BRAMAH_@}" && exec bramah server --config east/10.0.0.1/bramah.toml) &
+    wait_until eval "east status | grep 'cell resume'"
+    run sh-5
+    run sh-6
+    east --token-file app.token get --keys app/order-7 | grep paid
+    east --token-file app.token get --keys app/stock | grep 9
+    east --token-file app.token set --keys app/stock 8
 }
 
 walk_members() {
@@ -175,7 +237,7 @@ keyspace() { curl --fail --silent "http://10.0.0.1:7501/v3/kv/$1" -d '{"key": "L
 walk_backups() {
     SETTINGS=$(block toml-2) start_alone
     gpg() { cat; }
-    run sh-4
+    run sh-5
     bramah snapshot verify west.backup.gpg
     wait_until bramah snapshot verify mnt/backups
     # This cell has no past of 15 minutes.
@@ -188,6 +250,24 @@ walk_backups() {
     run sh-2
     SETTINGS=$(block toml-1 | sed "s/etcd:[0-9]*/$(cat moment)/") start_alone
     keyspace range | grep '"count":"1"'
+
+    stop_all
+    rm -r mnt/backups/* var/lib/1/*
+    bramah init --cell west --backup-to "$PWD/mnt/backups" 10.0.0.1
+    start_closed 1
+    wait_until serves
+    bramah acl grant shop --directory /shop
+    bramah cert user shop --folder west/admin --file shop.pem
+    bramah set /shop/greeting hello
+    bramah token create --superuser >superuser.token
+    bramah --token-file superuser.token backup save closed.backup
+    stop_all
+    eval "$(block sh-4 | sed 's#mnt/backups#closed.backup#')"
+    for machine in 2 3 4; do bramah server --config west-restored/10.0.0.$machine/bramah.toml; done
+    . west-restored/admin/env
+    wait_until eval "bramah member ls | grep -c voter | grep -x 3"
+    wait_until bramah --token-file shop.token get /shop/greeting
+    env -u BRAMAH_TOKEN_FILE bramah --ca-file west/admin/ca.pem --cert-file shop.pem get /shop/greeting
 }
 
 walk_sharing() {

@@ -1,9 +1,10 @@
 //! Asks the replica at an address who it is. Unlike other calls, this also reaches replicas that are no members.
 
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bramah_wire::transport::{self, Timeouts, Transport};
+use bramah_wire::transport::{self, TLS_ONLY, Timeouts, Transport};
 use bramah_wire::v1::bramah_client::BramahClient;
 use bramah_wire::v1::peer_client::PeerClient;
 use bramah_wire::v1::{IntroduceReply, IntroduceRequest, StatusRequest};
@@ -79,8 +80,17 @@ async fn answer(
         Err(status) if status.code() == Code::Unimplemented => {
             Err(wrong_port(transport, address, limit).await)
         }
+        Err(status) if is_refused_as_plain_text(&status) => Err(Status::unavailable(format!(
+            "{address} speaks only TLS: give this replica `tls.cert` and `tls.ca`, as `bramah init --add-replica` does"
+        ))),
         answer => answer.map(Response::into_inner),
     }
+}
+
+/// The other side ends the connection with its reason, which is several causes deep.
+fn is_refused_as_plain_text(status: &Status) -> bool {
+    std::iter::successors(status.source(), |cause| (*cause).source())
+        .any(|it| it.to_string().contains(TLS_ONLY))
 }
 
 /// A connection of its own, which the first call makes.

@@ -28,6 +28,8 @@ export class Problem extends Error {
     this.reason = reason;
     this.mayHaveBeenDone = may_have_been_done;
     this.isTemporary = status === 0 || status === 429 || status >= 500;
+    /** Another replica that answers in place of the page's own, once the user has signed in there. @type {Replica | undefined} */
+    this.elsewhere = undefined;
   }
 
   /** @param {unknown} error */
@@ -147,8 +149,14 @@ export async function readStatus(known) {
   } catch (error) {
     // Members let only each other's pages read their answers, so a proxy has to fail over by itself.
     if (proxyPath) throw error;
-    const members = (known?.replicas ?? []).map(originOf);
-    const first = await Promise.any(members.map(ask)).catch(() => Promise.reject(error));
+    const members = known?.replicas ?? [];
+    const first = await Promise.any(members.map(originOf).map(ask)).catch((/** @type {AggregateError} */ { errors }) => {
+      // The cookie belongs to the page's own host, so a refusal is the only sign of life that the others give.
+      const problem = Problem.from(error);
+      const refusing = members.find((member, index) => errors[index].status === 401 && originOf(member) !== home);
+      if (source !== home || problem.status !== 401) problem.elsewhere = refusing;
+      return Promise.reject(problem);
+    });
     source = first.origin;
     return first.status;
   }

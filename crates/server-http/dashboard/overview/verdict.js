@@ -1,11 +1,11 @@
 // The sentence that says how the cell is, and what to do if something is wrong.
 
-/** @import { Status } from "../types.js" */
+/** @import { Replica, Status } from "../types.js" */
 /** @import { Polled } from "../lib/poll.js" */
 /** @import { Finding } from "./findings.js" */
 /** @import { Timeline } from "./timeline.js" */
 import { html } from "../vendor/preact.js";
-import { proxyPath } from "../lib/api.js";
+import { originOf, proxyPath } from "../lib/api.js";
 import { count, duration } from "../lib/format.js";
 import { link } from "../lib/paths.js";
 import { headline, prose } from "../parts/text.js";
@@ -17,6 +17,10 @@ export const STATES = { ok: "well", degraded: "warn", unavailable: "bad" };
 export const SILENCE = proxyPath
   ? { title: "No replica answers through the proxy.", cause: "the cell is down, or the proxy cannot reach it" }
   : { title: "No replica answers.", cause: "the cell is down, or this browser cannot reach it" };
+
+/** @param {Replica} replica */
+export const signInElsewhere = (replica) =>
+  html`Others do. <a href=${originOf(replica) + "/" + location.hash}>Sign in at replica ${replica.replica}</a> to go on.`;
 
 /** @type {Record<number, string>} */
 const ALL = { 2: "both", 3: "all three", 4: "all four", 5: "all five" };
@@ -51,6 +55,7 @@ export function findingList(found) {
 
 /** @param {Polled<Status>} cell @param {Timeline} timeline */
 export function verdict({ data: status, problem, stale }, timeline) {
+  if (problem?.elsewhere) return headline("This replica does not answer.", signInElsewhere(problem.elsewhere), "warn");
   if (problem?.status === 401) return headline("Sign in to see this cell.", prose(problem.message), "unknown");
   if (problem) {
     const advice = "Run `bramah status` on one of its machines. This page keeps trying";

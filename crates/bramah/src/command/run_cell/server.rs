@@ -35,7 +35,9 @@ pub async fn run(args: ServerArgs) -> Result<(), Failure> {
     if let Some(warning) = crate::platform::NOT_FOR_PRODUCTION {
         tracing::warn!(target: LOG_TARGET, "{warning}");
     }
-    for warning in settings.warnings.iter().chain(&settings.unreachable()) {
+    let own = settings.clone();
+    let unreachable = tokio::task::spawn_blocking(move || own.unreachable()).await.unwrap_or_default();
+    for warning in settings.warnings.iter().chain(&unreachable) {
         tracing::warn!(target: LOG_TARGET, "{warning}");
     }
     // This comes before the start, which may take a while, so that a signal stops the replica properly then,

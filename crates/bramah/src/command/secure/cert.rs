@@ -11,11 +11,14 @@ use crate::cli::{CertCommand, Shared, Signing};
 use crate::command::helpers::new_file;
 use crate::command::helpers::new_file::{PUBLIC, SECRET};
 use crate::command::secure::token::tell_end;
+use crate::input;
 use crate::output::{Failure, Printer};
 
 /// The files of an authority.
 pub(crate) const AUTHORITY: &str = "ca.pem";
-const AUTHORITY_KEY: &str = "ca.key";
+pub(crate) const AUTHORITY_KEY: &str = "ca.key";
+/// Beside the authority of `bramah init`: what it has chosen for the cell.
+pub(crate) const PLAN: &str = "cell.json";
 /// An authority outlives the certificates that it signs: replacing it takes a change at all replicas and clients.
 const AUTHORITY_VALID: Duration = Duration::from_secs(10 * 365 * 86_400);
 pub(crate) const DAY: Duration = Duration::from_secs(86_400);
@@ -39,9 +42,14 @@ pub fn run(shared: &Shared, command: CertCommand) -> Result<(), Failure> {
         }
         CertCommand::Member { cell, hosts, signing } => {
             let authority = authority(&signing.folder)?;
+            let kept = further_names(&signing, &cell, &hosts);
+            let hosts = [&hosts[..], &kept].concat();
             let signed = authority.sign_member(&cell, &hosts, signing.valid)?;
             let file = write(&signing, &hosts[0], &signed)?;
-            let text = format!("created {}; set it as tls.cert on the replica", file.display());
+            let mut text = format!("created {}; set it as tls.cert on the replica", file.display());
+            if !kept.is_empty() {
+                text += &format!("\nit is still valid for {} too", kept.join(", "));
+            }
             created(
                 shared,
                 &file,
@@ -66,6 +74,14 @@ pub fn run(shared: &Shared, command: CertCommand) -> Result<(), Failure> {
             printer.answer(describe(&info), as_json(&info))
         }
     }
+}
+
+/// The names that `bramah init` has given to all replicas of the cell, which a renewal must not lose.
+fn further_names(signing: &Signing, cell: &str, hosts: &[String]) -> Vec<String> {
+    let text = std::fs::read(signing.folder.join(PLAN)).ok().and_then(|bytes| input::text(&bytes).ok());
+    let plan: serde_json::Value = serde_json::from_str(&text.unwrap_or_default()).unwrap_or_default();
+    let names = plan["cert_names"].as_array().filter(|_| plan["name"] == cell).into_iter().flatten();
+    names.filter_map(|name| Some(name.as_str()?.to_owned())).filter(|name| !hosts.contains(name)).collect()
 }
 
 /// Reports a new certificate with its end.

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use super::released::run_in;
 use crate::consul::Api;
+use crate::routes::assert_has;
 use crate::support::{
     ProcessCell, Replica, assert_fails, bramah, json, look_until, run, stdout, until_success,
 };
@@ -57,9 +59,38 @@ fn secrets_are_private_and_a_mistake_changes_nothing() {
         ("--cell east 127.0.0.1 a.example --dns-port 53", 2, "IP address"),
         ("--cell east 127.0.0.1 --etcd-port 7501", 2, "two uses"),
         ("--cell east 127.0.0.1 --backup-to backups", 2, "full path"),
+        ("--cell east 127.0.0.1 --cert-name a:1", 2, "host name"),
+        ("--cell east --like west 127.0.0.1", 2, "--like the folder `admin`"),
+        ("--cell west --out other --like west/admin 127.0.0.1", 2, "--restore-from"),
+        ("--cell east --out west --like west/admin 127.0.0.1", 1, "nothing is overwritten"),
+        ("--out other --like west/admin --restore-from backups 127.0.0.1", 2, "full path"),
+        ("--out other --like west/admin --restore-from /b --peer-port 1 127.0.0.1", 2, "cannot be used with"),
     ] {
         assert_fails(&init(flags), code, &[cause]);
         assert!(files(folder.path()) == written, "{flags}");
+    }
+}
+
+#[test]
+fn later_folders_and_certificates_keep_what_the_cell_has_had() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |words: &str| json(&run_in(&folder, &format!("--json {words}")));
+    let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
+    run("init --cell west --cert-name LB.example db1 db2");
+    assert_has(&read("west/db1/bramah.toml"), &[r#"peers.listen = "0.0.0.0:7502""#, "1=db1:7502/db1:7501"]);
+    run("init --cell east --like west/admin localhost");
+    assert_has(&read("east/localhost/bramah.toml"), &[r#"peers.listen = "localhost:7502""#]);
+
+    for (host, number) in [("db3", 3), ("db4", 4)] {
+        std::fs::remove_file(folder.path().join(format!("west/admin/replicas/{}", number - 1))).unwrap();
+        run(&format!("init --out west --add-replica {host}"));
+        assert_has(&read(&format!("west/{host}/bramah.toml")), &[&format!("replica = {number}")]);
+    }
+    assert_eq!(read("west/db4/other-cells/east/token"), read("east/localhost/other-cells/west/token"));
+
+    run("cert member --cell west --folder west/admin --file west/db1/member.pem db1");
+    for host in ["db1", "db2", "db4"] {
+        assert_has(&run(&format!("cert show west/{host}/member.pem")).to_string(), &[host, "lb.example"]);
     }
 }
 

@@ -70,6 +70,8 @@ fn the_folders_of_a_release_get_a_further_replica_and_agent() {
     for expected in ["replica = 3", "127.0.0.1:9702", "127.0.0.2:9702", "127.0.0.3:9704"] {
         assert!(settings.contains(expected), "{settings}");
     }
+    // Replicas must agree on whether they have this setting.
+    assert!(!settings.contains("mirror_credentials"), "{settings}");
     assert_eq!(read("127.0.0.3/cell.key"), read("127.0.0.1/cell.key"));
     assert_eq!(read("agent-127.0.0.3/agent.token"), read("agent-127.0.0.1/agent.token"));
 }

@@ -55,6 +55,11 @@ impl Host {
     pub(super) fn at(&self, port: NonZeroU16) -> String {
         if self.0.contains(':') { format!("[{self}]:{port}") } else { format!("{self}:{port}") }
     }
+
+    /// Where its replica listens. On its own host, a name often means loopback, which the others cannot reach.
+    pub(super) fn listening_at(&self, port: NonZeroU16) -> String {
+        if self.is_address() || self.0 == "localhost" { self.at(port) } else { format!("0.0.0.0:{port}") }
+    }
 }
 
 impl fmt::Display for Host {

@@ -6,13 +6,14 @@ mod folders;
 
 use std::path::Path;
 
+use bramah_server::internal::Principal;
 use bramah_server::internal::access::AGENT;
 use serde_json::json;
 
-use self::folders::{ADMIN, Folders, MEMBER_VALID, MONITOR};
+use self::folders::{ADMIN, Folders, MEMBER_VALID, MIRROR, MONITOR, Origin};
 use self::host::Host;
-use self::texts::{Cell, Entrance};
-use crate::cli::{InitArgs, Shared};
+use self::texts::{Cell, Entrance, OTHER_CELLS};
+use crate::cli::{CellPlan, InitArgs, Shared};
 use crate::command::secure::token;
 use crate::input;
 use crate::output::{Failure, Printer, shell_word};
@@ -25,7 +26,7 @@ pub fn run(shared: &Shared, args: InitArgs) -> Result<(), Failure> {
     name.map(check_cell_name).transpose().map_err(Failure::usage)?;
     let out = args.out.unwrap_or_else(|| name.unwrap_or_default().into());
     let (folders, text) = if args.add_replica || args.add_agent {
-        let folders = Folders::of_existing(&out)?;
+        let mut folders = Folders::of_existing(&out)?;
         if name.is_some_and(|name| name != folders.cell.name) {
             return Err(Failure::usage(format!(
                 "{} belongs to the cell {}",
@@ -36,25 +37,13 @@ pub fn run(shared: &Shared, args: InitArgs) -> Result<(), Failure> {
         let text = if args.add_agent {
             add_agents(&folders, &out, &hosts)?
         } else {
-            add_replicas(&folders, &out, &hosts)?
+            add_replicas(&mut folders, &out, &hosts)?
         };
         (folders, text)
+    } else if let Some((like, place)) = args.like.as_deref().zip(args.restore_from.as_deref()) {
+        restore(&out, name, like, place, &hosts)?
     } else {
-        if [AGENT, MONITOR].contains(&args.admin.name()) {
-            return Err(Failure::usage(format!(
-                "the principal {} has another purpose; choose another --admin",
-                args.admin
-            )));
-        }
-        let cell = Cell {
-            name: name.unwrap_or_default().to_owned(),
-            admin: args.admin.name().to_owned(),
-            plan: args.plan,
-        };
-        cell.check().map_err(Failure::usage)?;
-        let folders = Folders::of_new(&out, cell, &hosts)?;
-        let text = found(&folders, &out, &hosts)?;
-        (folders, text)
+        begin(&out, name.unwrap_or_default(), args.admin, args.plan, args.like.as_deref(), &hosts)?
     };
     let name = folders.cell.name.clone();
     let written = folders.publish()?;
@@ -73,13 +62,86 @@ fn start_command(out: &Path, host: &Host) -> String {
     format!("  bramah server --config {}\n", typed(out, &format!("{host}/bramah.toml")))
 }
 
-fn found(folders: &Folders, out: &Path, hosts: &[Host]) -> Result<String, Failure> {
+fn begin(
+    out: &Path,
+    name: &str,
+    admin: Option<Principal>,
+    mut plan: CellPlan,
+    like: Option<&Path>,
+    hosts: &[Host],
+) -> Result<(Folders, String), Failure> {
+    let sibling = like.map(folders::cell_of).transpose()?;
+    let usual = sibling.as_ref().map_or("admin", |cell| &cell.admin);
+    let admin = admin.as_ref().map_or(usual, Principal::name).to_owned();
+    if [AGENT, MONITOR].contains(&&*admin) {
+        return Err(Failure::usage(format!(
+            "the principal {admin} has another purpose; choose another --admin"
+        )));
+    }
+    if !plan.cert_names.is_empty() {
+        let names = Host::parse_all(&plan.cert_names).map_err(Failure::usage)?;
+        plan.cert_names = names.iter().map(Host::to_string).collect();
+    }
+    let cell = Cell { name: name.to_owned(), admin, plan, last_replica: 0, reads_other_cells: true };
+    cell.check().map_err(Failure::usage)?;
+    let Some((like, sibling)) = like.zip(sibling) else {
+        let mut folders = Folders::of_new(out, cell, hosts, Origin::New)?;
+        let text = found(&mut folders, out, hosts, None)?;
+        return Ok((folders, text));
+    };
+    if sibling.name == name {
+        let failure = Failure::usage(format!("{} belongs to a cell with the same name", like.display()));
+        return Err(failure.with_next("choose another --cell, or restore that cell with --restore-from"));
+    }
+    let mut folders = Folders::of_new(out, cell, hosts, Origin::Sibling(like, &sibling.name))?;
+    let mut text = found(&mut folders, out, hosts, None)?;
+    folders.let_read(like, name)?;
+    text += &format!(
+        "\nFor mirrors and mounts, copy {} into the folder of each replica of {}, and run this in both cells:\n  \
+         bramah acl grant {MIRROR} --admin --no-token",
+        typed(like, OTHER_CELLS),
+        sibling.name
+    );
+    if !sibling.reads_other_cells {
+        text += &format!(
+            "\nThe replicas of {} also need mirror_credentials = \"$FOLDER/{OTHER_CELLS}\".",
+            sibling.name
+        );
+    }
+    Ok((folders, text))
+}
+
+/// The old folders stay as they are, so that this can be a drill.
+fn restore(
+    out: &Path,
+    name: Option<&str>,
+    like: &Path,
+    place: &str,
+    hosts: &[Host],
+) -> Result<(Folders, String), Failure> {
+    texts::check_place("--restore-from", place).map_err(Failure::usage)?;
+    let old = folders::cell_of(like)?;
+    let cell = Cell { name: name.unwrap_or(&old.name).to_owned(), reads_other_cells: true, ..old };
+    let mut folders = Folders::of_new(out, cell, hosts, Origin::Restored(like))?;
+    let text = found(&mut folders, out, hosts, Some(place))?;
+    let advice =
+        "Stop the old replicas first. Once the cell serves, remove `restore.from` from each bramah.toml.";
+    Ok((folders, format!("{text}\n{advice}")))
+}
+
+fn found(
+    folders: &mut Folders,
+    out: &Path,
+    hosts: &[Host],
+    backups: Option<&str>,
+) -> Result<String, Failure> {
     let mut text = format!(
         "Wrote the cell {}. Copy each folder to its host, and start all replicas:\n",
         folders.cell.name
     );
-    for (number, host) in (1..).zip(hosts) {
-        folders.replica(number, host, Entrance::Founding(hosts))?;
+    let founders = folders.number(hosts);
+    for (number, host) in &founders {
+        folders.replica(*number, host, Entrance::Founding(&founders, backups))?;
         text += &start_command(out, host);
     }
     text += &format!("Then check the cell:\n  . {} && bramah status --check\n", typed(out, "admin/env"));
@@ -94,17 +156,13 @@ fn found(folders: &Folders, out: &Path, hosts: &[Host]) -> Result<String, Failur
             (hosts.len() - 1) / 2
         );
     }
-    if hosts.iter().any(|host| !host.is_address()) {
-        text +=
-            "\nwarning: each replica listens at its name, which must not resolve to loopback on its own host";
-    }
     Ok(text)
 }
 
-fn add_replicas(folders: &Folders, out: &Path, hosts: &[Host]) -> Result<String, Failure> {
-    let (next, known) = folders.known_replicas()?;
+fn add_replicas(folders: &mut Folders, out: &Path, hosts: &[Host]) -> Result<String, Failure> {
+    let known = folders.known_replicas()?;
     let mut text = String::new();
-    for (number, host) in (next..).zip(hosts) {
+    for &(number, ref host) in &folders.number(hosts) {
         let others = Vec::from_iter(known.iter().filter(|other| *other != host).cloned());
         folders.replica(number, host, Entrance::Joining(&others))?;
         let member = shell_word(&folders.cell.member(number, host));
@@ -121,7 +179,7 @@ fn add_replicas(folders: &Folders, out: &Path, hosts: &[Host]) -> Result<String,
 }
 
 fn add_agents(folders: &Folders, out: &Path, hosts: &[Host]) -> Result<String, Failure> {
-    let (_, replicas) = folders.known_replicas()?;
+    let replicas = folders.known_replicas()?;
     let mut text = "Copy each folder to its host, and start its agent:".to_owned();
     for host in hosts {
         let folder = folders.agent(host, &replicas)?;

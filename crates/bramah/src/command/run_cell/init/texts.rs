@@ -14,6 +14,8 @@ use crate::settings::backups::BackupPlace;
 
 /// In a replica's folder. It is empty, except while the token key is being replaced.
 pub(super) const FURTHER_KEYS: &str = "token-keys";
+/// In a replica's folder, as `mirror_credentials`. The administrator's folder has the original.
+pub(super) const OTHER_CELLS: &str = "other-cells";
 
 /// What the administrator's folder remembers for later replicas.
 #[derive(Serialize, Deserialize)]
@@ -22,36 +24,33 @@ pub(super) struct Cell {
     pub(super) admin: String,
     #[serde(flatten)]
     pub(super) plan: CellPlan,
+    /// The highest number that a replica has had. A cell never takes the number of a removed member again.
+    #[serde(default)]
+    pub(super) last_replica: u64,
+    /// Whether the replicas have `mirror_credentials`. They must agree on that, and those of release 0.1.2 lack it.
+    #[serde(default)]
+    pub(super) reads_other_cells: bool,
 }
 
 /// How a replica gets into its cell.
 #[derive(Clone, Copy)]
 pub(super) enum Entrance<'a> {
-    /// With all founders.
-    Founding(&'a [Host]),
+    /// With all founders, and the place of the backups that they restore, if any.
+    Founding(&'a [(u64, Host)], Option<&'a str>),
     /// With replicas that it can ask.
     Joining(&'a [Host]),
 }
 
 impl Cell {
     pub(super) fn check(&self) -> Result<(), String> {
-        let CellPlan { client_port, peer_port, etcd_port, consul_port, dns_port, backup_to } = &self.plan;
+        let CellPlan { client_port, peer_port, etcd_port, consul_port, dns_port, backup_to, .. } = &self.plan;
         let mut seen = BTreeSet::new();
         let mut ports =
             [client_port, peer_port].into_iter().chain(etcd_port).chain(consul_port).chain(dns_port);
         if let Some(port) = ports.find(|port| !seen.insert(*port)) {
             return Err(format!("the port {port} has two uses; give each its own"));
         }
-        match backup_to
-            .as_deref()
-            .map(|place| BackupPlace::parse(Path::new(input::bare(place)), None, ""))
-            .transpose()?
-        {
-            Some(BackupPlace::Folder(folder)) if folder.is_relative() => {
-                Err("--backup-to names a folder on the hosts, so give its full path".to_owned())
-            }
-            _ => Ok(()),
-        }
+        backup_to.as_deref().map_or(Ok(()), |place| check_place("--backup-to", place))
     }
 
     /// A replica as `members` and `bramah member add` name it.
@@ -69,11 +68,14 @@ impl Cell {
         let plan = &self.plan;
         let mut identity = vec![("cell", json!(self.name)), ("replica", json!(number))];
         match entrance {
-            Entrance::Founding(founders) => identity.extend([
-                ("members", (1..).zip(founders).map(|(number, host)| self.member(number, host)).collect()),
-                ("bootstrap", json!(true)),
-                ("bootstrap_unanimous", json!(true)),
-            ]),
+            Entrance::Founding(founders, backups) => {
+                identity.extend([
+                    ("members", founders.iter().map(|(number, host)| self.member(*number, host)).collect()),
+                    ("bootstrap", json!(true)),
+                    ("bootstrap_unanimous", json!(true)),
+                ]);
+                identity.extend(backups.map(|place| ("restore.from", json!(input::bare(place)))));
+            }
             Entrance::Joining([]) => {
                 return Err("the cell has no other replica that this one could join".to_owned());
             }
@@ -88,8 +90,9 @@ impl Cell {
             ("consul.listen", plan.consul_port),
             ("dns.listen", plan.dns_port),
         ];
-        let ports =
-            Vec::from_iter(listened.into_iter().filter_map(|(key, port)| Some((key, json!(host.at(port?))))));
+        let ports = Vec::from_iter(
+            listened.into_iter().filter_map(|(key, port)| Some((key, json!(host.listening_at(port?))))),
+        );
         let mut access = vec![
             ("bootstrap_admin", json!(self.admin)),
             ("require_identity", json!(true)),
@@ -99,6 +102,9 @@ impl Cell {
             ("token_key_file", json!("$FOLDER/cell.key")),
             ("token_keys", json!(format!("$FOLDER/{FURTHER_KEYS}"))),
         ];
+        if self.reads_other_cells {
+            access.push(("mirror_credentials", json!(format!("$FOLDER/{OTHER_CELLS}"))));
+        }
         if plan.dns_port.is_some() {
             if !host.is_address() {
                 return Err(format!("DNS listens only at an IP address, so give that in place of {host}"));
@@ -165,6 +171,15 @@ scrape_configs:
 
     pub(super) fn url(&self, replica: &Host) -> String {
         format!("https://{}", replica.at(self.plan.client_port))
+    }
+}
+
+pub(super) fn check_place(flag: &str, place: &str) -> Result<(), String> {
+    match BackupPlace::parse(Path::new(input::bare(place)), None, "")? {
+        BackupPlace::Folder(folder) if folder.is_relative() => {
+            Err(format!("{flag} names a folder on the hosts, so give its full path"))
+        }
+        _ => Ok(()),
     }
 }
 

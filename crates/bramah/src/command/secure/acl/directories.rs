@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use bramah_client::{AclNames, Client};
+use bramah_client::{AclNames, Client, Code};
 use bramah_server::internal::Right;
 use bramah_server::internal::access::{ADMINS, ADMINS_AND_READERS, AclLine, DISCOVERY, EVERYBODY, READERS};
 use bramah_server::internal::rights::{ALL_SERVICES, Privilege, PrivilegeKind, SERVICES, acl_of, parse_acl};
@@ -42,6 +42,7 @@ impl Directories<'_> {
         privilege: &Privilege,
     ) -> Result<(), Failure> {
         let is_service = privilege.kind == PrivilegeKind::Service;
+        self.supply_missing_lists(path).await?;
         // Consul's keys exist without their directory.
         let is_unused = self.create(path).await? && !path.starts_with("/consul/");
         let old = self.client.stat(path).await?.acl;
@@ -76,6 +77,20 @@ impl Directories<'_> {
                 self.warnings.push(format!(
                     "{principal} may not {right} {node}, which has the ACL {acl} of its own; it needs a grant of its own"
                 ));
+            }
+        }
+        Ok(())
+    }
+
+    /// A mirror brings the ACL names of a grant from its source, but not their files. Until they exist, nobody may read it.
+    async fn supply_missing_lists(&mut self, path: &str) -> Result<(), Failure> {
+        if !self.client.stat(path).await.is_err_and(|error| error.code() == Code::PermissionDenied) {
+            return Ok(());
+        }
+        for acl in [Right::Read, Right::Write].map(|right| acl_of(right, path)) {
+            if subtree::find(self.client, &lists::file(&acl)).await?.is_none() {
+                let groups = lists::lines_for(self.client, lists::groups_of(&acl), self.uses_groups).await?;
+                self.edit(&acl, &[], &groups).await?;
             }
         }
         Ok(())
