@@ -1,5 +1,6 @@
 //! Makes the cell agree with the ledger (guarantee U-7).
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bramah_consul::agent_calls::{CHANGE, FINDINGS, Holdings, PRUNE};
@@ -126,6 +127,7 @@ pub(crate) async fn agree(host: &Host, holdings: &Holdings) -> Result<()> {
         let is_done = response.status().is_success()
             || (response.status() == StatusCode::NOT_FOUND && is_removal(&change.value));
         if !is_done {
+            host.dropped.fetch_add(1, Relaxed);
             tracing::error!(
                 "the cell refuses {}, which has waited and is now dropped: {}",
                 change.value,
@@ -167,6 +169,7 @@ async fn restore(host: &Host, ledger: &Mutex<Ledger>) -> Result<()> {
                     change.value,
                     reason(&response)
                 );
+                host.dropped.fetch_add(1, Relaxed);
                 ledger.lock().accepted.forget(&change.value);
             }
         }

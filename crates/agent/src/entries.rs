@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Owner {
-    /// For what is in its files, and what it has adopted.
+    /// For what is in its files without a token, and what it has adopted.
     Agent,
     /// Without a token, the default token applies.
     Program { token: Option<String> },
@@ -137,14 +137,18 @@ impl Entries {
     }
 
     /// Takes what the configuration files have now, as a join does in the cell.
-    pub(crate) fn configure(&mut self, Join { services, checks, .. }: &Join) {
+    pub(crate) fn configure(&mut self, Join { services, checks, tokens, .. }: &Join) {
         let is_named = |id: &String| {
             checks.iter().any(|it| it.id == *id) || services.iter().any(|it| it.checks.contains_key(id))
         };
         self.checks.retain(|id, it| !it.value.check.is_from_file || is_named(id));
         self.services.retain(|id, it| !it.value.is_from_file || services.iter().any(|it| it.id == *id));
-        services.iter().for_each(|service| self.put_service(service.clone(), &Owner::Agent));
-        checks.iter().for_each(|lone| self.put_check(lone.clone(), &Owner::Agent));
+        let owner_of = |service: Option<&String>| match service.and_then(|id| tokens.get(id)) {
+            Some(token) => Owner::Program { token: Some(token.clone()) },
+            None => Owner::Agent,
+        };
+        services.iter().for_each(|service| self.put_service(service.clone(), &owner_of(Some(&service.id))));
+        checks.iter().for_each(|lone| self.put_check(lone.clone(), &owner_of(lone.service.as_ref())));
         self.checks.retain(|_, it| it.value.service.as_ref().is_none_or(|id| self.services.contains_key(id)));
     }
 

@@ -19,27 +19,36 @@ use crate::entries::{Owned, Owner};
 use crate::host::{Beat, Host, Link};
 use crate::ledger::Ledger;
 use crate::upstream::Repeat;
-use crate::{agreement, membership, outage};
+use crate::{agreement, membership, metrics, outage};
 
 /// After this time, a heartbeat goes to the cell again, because its token may have been revoked.
 const TOKEN_TRUST: Duration = Duration::from_secs(300);
 /// If the cell takes longer for a read or a heartbeat, the ledger answers. Load balancers wait little longer for a probe.
 const PATIENCE: Duration = Duration::from_secs(1);
 const NO_LEADER: &str = "No cluster leader: the agent reaches none";
+/// Consul answers these without a token, and start scripts wait for them. So the agent asks with its own rights.
+const OPEN_PATHS: [&str; 3] = ["status/leader", "status/peers", "catalog/datacenters"];
 
 pub(crate) async fn answer(host: &Arc<Host>, request: Request<Bytes>) -> Result<Response<Bytes>> {
     let (head, body) = request.into_parts();
     if let Some(greeting) = greeting(&head) {
         return Ok(Answer::text(greeting).response());
     }
+    if head.method == Method::GET && head.uri.path() == "/metrics" {
+        return Ok(metrics::text(host).response());
+    }
     let target = Target::of(&head)?;
     if target.path.starts_with(agent_calls::PREFIX) {
         return Err(denied("act as the agent"));
     }
-    let who = Owner::Program { token: target.token.clone() };
+    let who = match &*target.path {
+        path if head.method == Method::GET && OPEN_PATHS.contains(&path) => Owner::Agent,
+        _ => Owner::Program { token: target.token.clone() },
+    };
     let uri = head.uri.path_and_query().map_or("/", |uri| uri.as_str());
     let request = host.request(&who, head.method.clone(), uri, body)?;
     match (head.method, &host.ledger) {
+        (Method::GET, _) if target.path == "agent/metrics" => Ok(metrics::answer(host, &target).response()),
         (Method::GET, Some(ledger)) if outage::covers(&target.path) && host.cell().is_some() => {
             read_own(host, ledger, &who, &target, request).await
         }

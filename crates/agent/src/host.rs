@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
-use bramah_consul::agent_calls::{CellFacts, FORWARDED, HOLDINGS, Holdings, NODE, VOUCHER};
+use bramah_consul::agent_calls::{CellFacts, FORWARDED, HOLDINGS, Holdings, Joined, NODE, VOUCHER};
 use bramah_consul::keeper::Keeper;
 use bramah_consul::probe::Reach;
 use bramah_consul::problem::{Kind, Result, invalid};
@@ -78,6 +79,10 @@ pub(crate) struct Host {
     pub(crate) beats: Mutex<BTreeMap<String, Beat>>,
     /// What the cell last said of the node.
     pub(crate) remembered: Mutex<Option<Holdings>>,
+    /// What the cell has refused of the files at the last join.
+    pub(crate) refusals: Mutex<Joined>,
+    /// How many changes the cell has refused after the agent had accepted them.
+    pub(crate) dropped: AtomicU64,
     pub(crate) config: watch::Sender<Arc<Config>>,
     pub(crate) ledger: Option<Mutex<Ledger>>,
     /// Held from the change of a registration in the cell until the ledger has it too, so both see changes in one order.
@@ -95,12 +100,14 @@ impl Host {
             node,
             address: SetOnce::new(),
             upstream: Upstream::new(transport, replicas),
-            keeper: Keeper::new(Reach::Anywhere),
+            keeper: Keeper::new(Reach::Anywhere).with_tls(config.check_tls.clone()),
             link: watch::Sender::new(Link { is_present: false, is_behind: ledger.is_some() }),
             is_leaving: watch::Sender::new(false),
             stop: watch::Sender::new(false),
             beats: Mutex::default(),
             remembered: Mutex::default(),
+            refusals: Mutex::default(),
+            dropped: AtomicU64::new(0),
             config: watch::Sender::new(Arc::new(config)),
             ledger: ledger.map(Mutex::new),
             turn: Default::default(),

@@ -29,6 +29,7 @@ mod membership;
 mod outage;
 mod agreement;
 mod presence;
+mod metrics;
 mod forward;
 mod watches;
 mod dns;

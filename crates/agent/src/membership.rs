@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bramah_consul::agent_calls::{Holdings, JOIN, Join};
+use bramah_consul::agent_calls::{Holdings, JOIN, Join, Joined};
 use bramah_consul::problem::{Kind, Result, invalid, unavailable};
 use bytes::Bytes;
 use http::{Method, Request, Response};
@@ -35,8 +35,9 @@ async fn join_with(host: &Host, config: &Config) -> Result<()> {
     };
     host.read_token().await?;
     let remembered = host.remembered.lock().clone();
-    let mut join = Join { address: address.clone(), remembered, ..config.definitions.join.clone() };
-    let Some(ledger) = &host.ledger else { return host.put(JOIN, &join).await };
+    let mut join =
+        Join { address: address.clone(), remembered, accepts_part: true, ..config.definitions.join.clone() };
+    let Some(ledger) = &host.ledger else { return send(host, &mut join).await };
     if let (Some(holdings), _) = host.holdings("").await?
         && holdings.node.host_id.is_empty()
     {
@@ -50,9 +51,36 @@ async fn join_with(host: &Host, config: &Config) -> Result<()> {
     }
     join.host_id = ledger.lock().host_id.clone();
     join.has_rebooted = ledger.lock().has_rebooted();
-    host.put(JOIN, &join).await?;
+    send(host, &mut join).await?;
     ledger.lock().note_join(&join);
     host.save().await
+}
+
+/// Leaves in `join` what the cell has registered. Each refusal is logged once, however often it is repeated.
+async fn send(host: &Host, join: &mut Join) -> Result<()> {
+    let body = serde_json::to_vec(join).map_err(invalid)?;
+    let answer = host.call(Method::PUT, JOIN, body.into(), Repeat::Always).await?.into_body();
+    let joined: Joined = if answer.is_empty() {
+        // An older replica has registered everything with the agent's rights.
+        join.tokens.clear();
+        Joined::default()
+    } else {
+        serde_json::from_slice(&answer).map_err(invalid)?
+    };
+    join.reduce_to(&joined);
+    let before = std::mem::replace(&mut *host.refusals.lock(), joined.clone());
+    for (id, why) in
+        joined.refused_tokens.iter().filter(|(id, why)| before.refused_tokens.get(*id) != Some(why))
+    {
+        tracing::warn!("the cell refuses the token of the service {id:?}, so the agent tries its own: {why}");
+    }
+    for (id, why) in joined.refused.iter().filter(|(id, why)| before.refused.get(*id) != Some(why)) {
+        tracing::error!("cannot register the service {id:?}, and keeps trying: {why}");
+    }
+    for id in before.refused.keys().filter(|id| join.service_ids().contains(id)) {
+        tracing::info!("registered the service {id:?}");
+    }
+    Ok(())
 }
 
 /// Reads the configuration files again. If they have a mistake, nothing changes.
@@ -63,7 +91,7 @@ pub(crate) async fn reload(host: &Host) -> Result<()> {
         let turn = host.turn.lock().await;
         join_with(host, &config).await.map(|()| turn)
     };
-    let _turn = tokio::select! {
+    let turn = tokio::select! {
         biased;
         () = host.until(|link| !link.is_present), if can_wait => None,
         joined = joining => match joined {
@@ -71,7 +99,8 @@ pub(crate) async fn reload(host: &Host) -> Result<()> {
             joined => Some(joined?),
         },
     };
-    if let Some(ledger) = &host.ledger {
+    // After a join, the ledger has what the cell has accepted of the files.
+    if let Some(ledger) = host.ledger.as_ref().filter(|_| turn.is_none()) {
         ledger.lock().accepted.configure(&config.definitions.join);
     }
     // The node is registered again whenever this changes.

@@ -80,7 +80,9 @@ impl Ports {
     pub async fn open(Listen { http, https, dns }: &Listen) -> Result<Ports, String> {
         let cannot = |address: SocketAddr, setting: &'static str| {
             move |error: io::Error| {
-                format!("cannot listen on {address}: {error}; stop Consul's agent, or change {setting}")
+                format!(
+                    "cannot listen on {address}: {error}; if Consul's agent or a replica on this host has that port, stop the former, give the latter another, or change {setting}"
+                )
             }
         };
         let mut ports = Ports::default();

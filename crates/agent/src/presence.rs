@@ -15,6 +15,8 @@ use crate::{agreement, membership};
 /// The shortest time between two reports of checks, or two joins.
 const TICK: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The longest time after which the agent offers a refused service again. The pause doubles up to it.
+const REFUSED_PAUSE: Duration = Duration::from_secs(30);
 
 /// Logs a failure once, however often it is repeated.
 #[derive(Default)]
@@ -47,6 +49,7 @@ pub(crate) async fn stay_present(host: &Host) -> Result<()> {
     let joined = Notify::new();
     let registering = async {
         let mut trouble = Trouble::default();
+        let mut pause = Duration::ZERO;
         loop {
             let _ = host.is_leaving.subscribe().wait_for(|is_leaving| !is_leaving).await;
             let registered = async {
@@ -58,7 +61,11 @@ pub(crate) async fn stay_present(host: &Host) -> Result<()> {
                 *held.lock() = Some(handle);
                 let mut config = host.config.subscribe();
                 membership::join(host).await?;
+                let is_complete = host.refusals.lock().refused.is_empty();
+                pause =
+                    if is_complete { Duration::ZERO } else { (2 * pause).clamp(RETRY_PAUSE, REFUSED_PAUSE) };
                 tokio::select! {
+                    () = sleep(pause), if !is_complete => Ok(Ended::Outdated),
                     result = follow_node(host, &joined) => result,
                     _ = config.changed() => Ok(Ended::Outdated),
                     () = until_ended(client, session) => Ok(Ended::Outdated),

@@ -95,7 +95,7 @@ async fn handle(watch: &Watch, index: &str, input: &str) {
                 request.headers.insert("Content-Type".to_owned(), vec!["application/json".to_owned()]);
                 request.headers.insert("X-Consul-Index".to_owned(), vec![index.to_owned()]);
             }
-            Prober { reach: Reach::Anywhere, definition }.probe().await
+            Prober { reach: Reach::Anywhere, tls: None, definition }.probe().await
         }
     };
     match health {

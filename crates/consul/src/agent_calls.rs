@@ -1,6 +1,6 @@
 //! What `bramah agent` sends to the client port of a replica, over HTTP/2.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,7 @@ pub const VOUCHER: &str = "bramah-consul-agent-token";
 /// The paths below `/v1/` of the agent's own calls begin with this. Their bodies may be larger.
 pub const PREFIX: &str = "bramah/";
 pub const MAX_BODY_BYTES: usize = 8 << 20;
-/// Takes a [`Join`].
+/// Takes a [`Join`], and answers [`Joined`]. A replica of release 0.1.2 answers nothing.
 pub const JOIN: &str = "bramah/join";
 /// A blocking query for [`Holdings`].
 pub const HOLDINGS: &str = "bramah/holdings";
@@ -95,6 +95,34 @@ pub struct Join {
     pub host_id: String,
     /// Whether the host has booted since it last joined, which has ended all its programs.
     pub has_rebooted: bool,
+    /// By the ids of the services that are to be registered with other rights than the agent's.
+    pub tokens: BTreeMap<String, String>,
+    /// Whether the agent reads which services were refused. Otherwise one refusal fails the whole call.
+    pub accepts_part: bool,
+}
+
+impl Join {
+    /// The ids of the services that it registers, or to which it adds a check.
+    pub fn service_ids(&self) -> BTreeSet<&String> {
+        self.services.iter().map(|it| &it.id).chain(self.checks.iter().flat_map(|it| &it.service)).collect()
+    }
+
+    /// Leaves only what the cell has done.
+    pub fn reduce_to(&mut self, Joined { refused, refused_tokens }: &Joined) {
+        self.services.retain(|it| !refused.contains_key(&it.id));
+        self.checks.retain(|it| it.service.as_ref().is_none_or(|id| !refused.contains_key(id)));
+        self.tokens.retain(|id, _| !refused_tokens.contains_key(id));
+    }
+}
+
+/// Why the cell has not done a part of a [`Join`], by the ids of the services.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Joined {
+    /// These stay as the cell has them.
+    pub refused: BTreeMap<String, String>,
+    /// For these, the cell has tried the agent's own rights instead.
+    pub refused_tokens: BTreeMap<String, String>,
 }
 
 /// All that is registered on a node, with the definitions of its checks.

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::probe::{Observed, Prober, Reach};
+use crate::probe::{CheckTls, Observed, Prober, Reach};
 use crate::records::{Check, Definition, Health, Probe};
 
 /// The new output of a probe alone is written no more often.
@@ -38,6 +38,7 @@ pub type Findings = BTreeMap<String, Finding>;
 
 pub struct Keeper {
     reach: Reach,
+    tls: Option<Arc<CheckTls>>,
     checks: Mutex<BTreeMap<String, Kept>>,
     /// Held while a report is under way.
     reporting: tokio::sync::Mutex<()>,
@@ -62,7 +63,17 @@ struct Kept {
 
 impl Keeper {
     pub fn new(reach: Reach) -> Keeper {
-        Keeper { reach, checks: Mutex::default(), reporting: Default::default(), news: Arc::default() }
+        Keeper {
+            reach,
+            tls: None,
+            checks: Mutex::default(),
+            reporting: Default::default(),
+            news: Arc::default(),
+        }
+    }
+
+    pub fn with_tls(self, tls: Option<CheckTls>) -> Keeper {
+        Keeper { tls: tls.map(Arc::new), ..self }
     }
 
     /// Takes all checks of the node, as they are stored now.
@@ -191,7 +202,11 @@ impl Kept {
         let _probing = (definition.probe != Probe::Ttl).then(|| {
             // A new service should get traffic soon. The checks that a new keeper inherits are spread over their interval.
             let spread = if check.output.is_empty() { MIN_INTERVAL / 4 } else { definition.interval };
-            let prober = Prober { reach: keeper.reach.clone(), definition: definition.clone() };
+            let prober = Prober {
+                reach: keeper.reach.clone(),
+                tls: keeper.tls.clone(),
+                definition: definition.clone(),
+            };
             AbortOnDropHandle::new(tokio::spawn(keep_probing(
                 prober,
                 spread.mul_f64(rand::random()),

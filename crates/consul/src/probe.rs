@@ -1,13 +1,16 @@
 //! Runs a check once, and only against the addresses that it may reach (guarantee U-5).
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bramah_wire::internal::{ProbeError, probe_grpc, probe_http};
-use bramah_wire::tls::{client_config, connect_unverified, system_authorities};
+use bramah_wire::tls::{
+    CertificateFiles, TlsError, client_config, connect_unverified, roots, system_authorities,
+};
 use bramah_wire::transport::Stream;
 use bytes::Bytes;
 use http::header::{ACCEPT, HOST, LOCATION, USER_AGENT};
@@ -17,6 +20,7 @@ use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::{OnceCell, Semaphore};
+use tokio::task::spawn_blocking;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 
@@ -93,8 +97,25 @@ impl Reach {
     }
 }
 
+/// The files of an agent with which its checks speak TLS. They are read for each probe, so a renewal needs no restart.
+#[derive(Clone, Debug)]
+pub struct CheckTls {
+    /// Without them, those of the system count.
+    pub authorities: Option<PathBuf>,
+    pub certificate: Option<CertificateFiles>,
+}
+
+impl CheckTls {
+    /// Blocks while it reads the files.
+    pub fn read(&self) -> Result<ClientConfig, TlsError> {
+        let authorities = self.authorities.as_deref().map_or_else(system_authorities, roots)?;
+        client_config(authorities, self.certificate.as_ref(), &[])
+    }
+}
+
 pub struct Prober {
     pub reach: Reach,
+    pub tls: Option<Arc<CheckTls>>,
     pub definition: Definition,
 }
 
@@ -149,12 +170,13 @@ impl Prober {
         } else if *tls_skip_verify {
             return Ok(connect_unverified(stream, name, protocol).await?);
         }
-        let read = || async {
-            Ok::<_, ProbeError>(
-                tokio::task::spawn_blocking(|| client_config(system_authorities()?, None, &[])).await??,
-            )
+        let read =
+            async |files: Arc<CheckTls>| Ok::<_, ProbeError>(spawn_blocking(move || files.read()).await??);
+        let of_system = || read(Arc::new(CheckTls { authorities: None, certificate: None }));
+        let mut config = match &self.tls {
+            Some(files) => read(Arc::clone(files)).await?,
+            None => VERIFYING.get_or_try_init(of_system).await?.clone(),
         };
-        let mut config = VERIFYING.get_or_try_init(read).await?.clone();
         config.alpn_protocols.extend((!protocol.is_empty()).then(|| protocol.to_vec()));
         let name = rustls_pki_types::ServerName::try_from(name.to_owned())?;
         Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await?))
@@ -325,12 +347,12 @@ mod tests {
         };
         let definition = Definition { probe: Probe::Http(http), ..Definition::default() };
         let (health, output) =
-            Prober { reach: Reach::Anywhere, definition: definition.clone() }.probe().await;
+            Prober { reach: Reach::Anywhere, tls: None, definition: definition.clone() }.probe().await;
         assert!(
             health == Health::Passing && output.contains("Consul Health Check") && !output.contains("secret"),
             "{output}"
         );
         let reach = Reach::CallerAnd(["127.0.0.1/32".parse().unwrap()].into());
-        assert_eq!(Prober { reach, definition }.probe().await.0, Health::Critical);
+        assert_eq!(Prober { reach, tls: None, definition }.probe().await.0, Health::Critical);
     }
 }

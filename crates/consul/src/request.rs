@@ -75,13 +75,13 @@ impl Target {
             Kind::NotFound
                 .because("Consul's API is below /v1/. The dashboard is on the client port of a replica")
         };
-        let path =
-            percent_encoding::percent_decode_str(head.uri.path().strip_prefix("/v1/").ok_or_else(elsewhere)?);
+        // Programs that join an address and a path often double the slash between them.
+        let encoded = head.uri.path().strip_prefix("/v1/").ok_or_else(elsewhere)?.trim_start_matches('/');
+        let path = percent_encoding::percent_decode_str(encoded);
         let path = path.decode_utf8().map_err(|_| invalid("the path is not UTF-8"))?.into_owned();
         let parameters =
             form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
-        let mut target =
-            Target { path, has_doubled_slash: head.uri.path().contains("//"), parameters, token: None };
+        let mut target = Target { path, has_doubled_slash: encoded.contains("//"), parameters, token: None };
         let header = |name| head.headers.get(name)?.to_str().ok().filter(|value| !value.is_empty());
         let bearer = || {
             header(AUTHORIZATION.as_str())?.split_once(' ').filter(|it| it.0.eq_ignore_ascii_case("bearer"))

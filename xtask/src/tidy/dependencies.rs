@@ -18,7 +18,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("dns", &[], &["fuzz"]),
     ("etcd", &["machine", "wire"], &["fuzz"]),
     ("consul", &["wire"], &["fuzz"]),
-    ("agent", &["client", "consul", "dns", "wire"], &["fuzz"]),
+    ("agent", &["client", "consul", "dns", "metrics", "wire"], &["fuzz"]),
     ("routes", &["wire"], &[]),
     ("proxy", &["balance", "client", "metrics", "routes"], &["fuzz"]),
     ("server-front", &["cell", "dns", "etcd", "machine", "metrics", "wire"], &["fuzz"]),

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::report::{Remark, Verdict};
 
 /// The fields that have an effect. Any other may be a typing mistake, such as one that leaves a service without its check.
-const OF_SERVICE: &str = "ID Name Kind Address Port Tags Meta Weights SocketPath TaggedAddresses EnableTagOverride Locality Check Checks";
+const OF_SERVICE: &str = "ID Name Kind Address Port Tags Meta Weights SocketPath TaggedAddresses EnableTagOverride Locality Token Check Checks";
 const OF_CHECK: &str = "ID CheckID Name ServiceID Status Notes TTL Interval Timeout HTTP Method Header Body DisableRedirects \
     TCP TCPUseTLS GRPC GRPCUseTLS Args ScriptArgs TLSServerName TLSSkipVerify SuccessBeforePassing FailuresBeforeWarning \
     FailuresBeforeCritical DeregisterCriticalServiceAfter";
@@ -71,6 +71,10 @@ impl Definitions {
         if self.join.services.extract_if(.., |other| other.id == id).count() > 0 {
             report.push(Verdict::Ignored.on(format!("an earlier service {id}"), "give each its own `id`"));
         }
+        match fields.get::<String>("Token")?.trim() {
+            "" => self.join.tokens.remove(&id),
+            token => self.join.tokens.insert(id, token.to_owned()),
+        };
         self.join.services.push(service);
         Ok(())
     }

@@ -8,13 +8,14 @@ mod values;
 mod network;
 mod others;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bramah_consul::agent_calls::DnsPolicy;
+use bramah_consul::agent_calls::{DnsPolicy, Join};
 use bramah_consul::duration;
 use bramah_consul::fields::{Fields, is_same_name};
+use bramah_consul::probe::CheckTls;
 use bramah_consul::registrations::meta;
 use bramah_dns::internal::Recursion;
 use serde_json::Value;
@@ -42,6 +43,8 @@ pub struct File {
 #[derive(Default)]
 pub struct Context {
     pub interfaces: Vec<Interface>,
+    /// Looks up a `HOST:PORT`. Without it, only addresses are accepted.
+    pub look_up: Option<fn(&str) -> Option<SocketAddr>>,
     pub allows_scripts: bool,
     /// The settings that are not to count, each with the flag that says so.
     pub overridden: Vec<(String, &'static str)>,
@@ -54,6 +57,7 @@ pub struct Config {
     /// The client addresses of some replicas.
     pub replicas: Vec<String>,
     pub listen: Listen,
+    pub check_tls: Option<CheckTls>,
     pub data_dir: Option<PathBuf>,
     pub leaves_on_terminate: bool,
     pub report: Vec<Remark>,
@@ -77,19 +81,24 @@ impl Config {
             config.add(file, &mut values).map_err(|why| format!("{}: {why}", file.name))?;
         }
         for (name, flag) in &context.overridden {
-            values.dismiss(name, Verdict::Unneeded, &format!("{flag} wins"));
+            let why = format!("{flag} wins");
+            values.dismiss(name, Verdict::Unneeded, &why);
+            if name == "node_name" && config.node_name.is_some() && *flag == "--node" {
+                values.revise(Verdict::Unneeded.on(name, why));
+            }
         }
-        config.take_settings(&mut values, &context.interfaces);
-        // Over HTTP, scripts are never allowed.
-        let allows_scripts =
-            values.switch(&["enable_local_script_checks"]) | values.switch(&["enable_script_checks"]);
-        for id in config.definitions.scripts.keys().filter(|_| !allows_scripts && !context.allows_scripts) {
-            let setting = format!("check {id}");
-            values.report.retain(|remark| remark.setting != setting);
-            values.report.push(
-                Verdict::Refused
-                    .on(setting, "it runs a script; allow that with --enable-local-script-checks"),
+        config.take_settings(&mut values, context);
+        let allows_all_scripts = values.switch(&["enable_script_checks"]);
+        if allows_all_scripts {
+            values.revise(
+                Verdict::Ignored
+                    .on("enable_script_checks", "it allows scripts in the files, but none over HTTP"),
             );
+        }
+        let allows_scripts = values.switch(&["enable_local_script_checks"]) || allows_all_scripts;
+        for id in config.definitions.scripts.keys().filter(|_| !allows_scripts && !context.allows_scripts) {
+            let why = "it runs a script; allow that with --enable-local-script-checks";
+            values.revise(Verdict::Refused.on(format!("check {id}"), why));
         }
         let others = values.take_rest().into_iter().map(|(name, value)| others::judge(name, &value));
         config.report = values.report.into_iter().chain(others).collect();
@@ -125,16 +134,21 @@ impl Config {
         Ok(())
     }
 
-    fn take_settings(&mut self, values: &mut Values, interfaces: &[Interface]) {
+    fn take_settings(&mut self, values: &mut Values, Context { interfaces, look_up, .. }: &Context) {
         self.advertise = network::advertise(values, interfaces);
         self.replicas = network::replicas(values, interfaces);
+        self.check_tls = network::check_tls(values);
         self.listen = Listen::of(values, interfaces);
         self.data_dir = values.text(&["data_dir"]).map(PathBuf::from);
         self.datacenter = values.text(&["datacenter"]);
         self.leaves_on_terminate = values.switch(&["leave_on_terminate"]);
         self.default_token = values.secret(&["acl.tokens.default", "acl_token"]);
         self.dns_token = values.secret(&["acl.tokens.dns"]).or_else(|| self.default_token.clone());
-        let recursors = network::recursors(values, interfaces);
+        if let Some(token) = values.secret(&["acl.tokens.config_file_service_registration"]) {
+            let Join { services, tokens, .. } = &mut self.definitions.join;
+            services.iter().for_each(|it| _ = tokens.entry(it.id.clone()).or_insert_with(|| token.clone()));
+        }
+        let recursors = network::recursors(values, interfaces, *look_up);
         self.recursion = (!recursors.is_empty()).then(|| Arc::new(Recursion::new(recursors)));
         self.dns_policy = dns_policy(values);
         for (_, all) in values.take_all("watches") {

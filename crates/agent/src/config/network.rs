@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use bramah_consul::probe::CheckTls;
 use bramah_wire::tls::CertificateFiles;
 use serde_json::Value;
 
@@ -89,7 +90,7 @@ impl Https {
     fn of(values: &mut Values, addresses: Vec<SocketAddr>) -> Option<Https> {
         let mut file = |name: &str| {
             values
-                .text(&[&format!("tls.https.{name}"), &format!("tls.defaults.{name}"), name])
+                .shared_text(&[&format!("tls.https.{name}"), &format!("tls.defaults.{name}"), name])
                 .map(PathBuf::from)
         };
         let files = file("cert_file").zip(file("key_file"));
@@ -109,10 +110,22 @@ impl Https {
                 return Some(Https { addresses, files: CertificateFiles { certificates, key }, callers });
             }
         };
-        values.report.retain(|remark| remark.setting != "ports.https");
-        values.report.push(Verdict::Refused.on("ports.https", why));
+        values.revise(Verdict::Refused.on("ports.https", why));
         None
     }
+}
+
+/// Consul gives its checks the files with which it calls its servers.
+pub(super) fn check_tls(values: &mut Values) -> Option<CheckTls> {
+    values.switch(&["enable_agent_tls_for_checks"]).then(|| {
+        let mut file = |name: &str| {
+            let names = [&format!("tls.internal_rpc.{name}"), &format!("tls.defaults.{name}"), name];
+            values.shared_text(&names).map(PathBuf::from)
+        };
+        let files = file("cert_file").zip(file("key_file"));
+        let certificate = files.map(|(certificates, key)| CertificateFiles { certificates, key });
+        CheckTls { authorities: file("ca_file"), certificate }
+    })
 }
 
 /// `None` if the address from which the host reaches the cell is to count.
@@ -146,9 +159,19 @@ pub(super) fn replicas(values: &mut Values, interfaces: &[Interface]) -> Vec<Str
     values.obey(&["retry_join", "start_join"], read, |it| listed(it)).unwrap_or_default()
 }
 
-pub(super) fn recursors(values: &mut Values, interfaces: &[Interface]) -> Vec<SocketAddr> {
-    let socket =
-        |word: &String| word.parse().or_else(|_| address(word).map(|address| SocketAddr::new(address, 53)));
+pub(super) fn recursors(
+    values: &mut Values,
+    interfaces: &[Interface],
+    look_up: Option<fn(&str) -> Option<SocketAddr>>,
+) -> Vec<SocketAddr> {
+    let socket = |word: &String| {
+        let literal = word.parse().or_else(|_| address(word).map(|address| SocketAddr::new(address, 53)));
+        let with_port = if word.contains(':') { word.clone() } else { format!("{word}:53") };
+        literal.or_else(|_| {
+            let found = look_up.and_then(|look_up| look_up(&with_port));
+            found.ok_or_else(|| format!("{word:?} is no IP address, and no host has that name"))
+        })
+    };
     let read = |value: &Value| words(value, interfaces)?.iter().map(socket).collect::<Read<Vec<_>>>();
     values.obey(&["recursors", "recursor"], read, |it| listed(it)).unwrap_or_default()
 }

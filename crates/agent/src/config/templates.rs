@@ -182,22 +182,29 @@ fn evaluate(pipeline: &str, all: &[Interface]) -> Found<String> {
             _ => return Err(format!("the function `{}` is not known", words.join(" "))),
         }
     }
-    match &found[..] {
-        [] => Err("no interface of this host matches".to_owned()),
-        found => Ok(Vec::from_iter(found.iter().map(|it| it.address().to_string())).join(" ")),
-    }
+    Ok(Vec::from_iter(found.iter().map(|it| it.address().to_string())).join(" "))
 }
 
-/// Replaces each template in a text by its addresses, with blanks between them.
+/// Replaces each template in a text by its addresses, with blanks between them. One that finds nothing may have an alternative
+/// beside it, for hosts whose interfaces have other names.
 pub(super) fn expand(mut text: &str, interfaces: &[Interface]) -> Found<String> {
     let mut expanded = String::new();
+    let mut fruitless = None;
     while let Some((before, rest)) = text.split_once("{{") {
         let (pipeline, rest) = rest.split_once("}}").ok_or("`}}` is missing")?;
+        let found = evaluate(pipeline, interfaces).map_err(|why| format!("{{{{{pipeline}}}}}: {why}"))?;
+        fruitless = fruitless.or(found.is_empty().then_some(pipeline));
         expanded += before;
-        expanded += &evaluate(pipeline, interfaces).map_err(|why| format!("{{{{{pipeline}}}}}: {why}"))?;
+        expanded += &found;
         text = rest;
     }
-    Ok(expanded + text)
+    expanded += text;
+    match fruitless {
+        Some(pipeline) if expanded.trim().is_empty() => {
+            Err(format!("{{{{{pipeline}}}}}: no interface of this host matches"))
+        }
+        _ => Ok(expanded),
+    }
 }
 
 #[cfg(test)]

@@ -11,9 +11,15 @@ fn read_with(texts: &[&str], has_settings: bool, overridden: &[&str]) -> Result<
         has_settings,
     }));
     let overridden = overridden.iter().map(|name| ((*name).to_owned(), "--ignore")).collect();
+    let look_up = |address: &str| (address == "dns.example:53").then(|| ([10, 0, 0, 53], 53).into());
     Config::read(
         &files,
-        &Context { interfaces: templates::tests::interfaces(), allows_scripts: false, overridden },
+        &Context {
+            interfaces: templates::tests::interfaces(),
+            look_up: Some(look_up),
+            allows_scripts: false,
+            overridden,
+        },
     )
 }
 
@@ -80,6 +86,37 @@ fn what_would_send_traffic_elsewhere_is_refused_unless_a_flag_overrides_it() {
         assert_eq!(with(&read_with(&[text], true, &[setting]).unwrap(), Verdict::Refused), [""; 0]);
     }
     assert_eq!(with(&read(r#"domain = "consul." retry_join_wan = []"#), Verdict::Refused), [""; 0]);
+}
+
+#[test]
+fn a_setting_that_has_an_effect_on_consul_is_obeyed_or_reported_as_ignored() {
+    let effective = r#"auto_reload_config = true ui = true ui_config { enabled = true } pid_file = "p" log_level = "debug"
+        limits { kv_max_value_size = 600000 } enable_script_checks = true ports { grpc = 8502 } node_id = "n"
+        tls { defaults { ca_path = "p" tls_min_version = "TLSv1_3" } } dns_config { enable_truncate = true }
+        skip_leave_on_interrupt = false advertise_addr_wan = "8.1.1.1" acl { enable_token_persistence = true }"#;
+    let config = read(effective);
+    assert_eq!(with(&config, Verdict::Ignored).len(), config.report.len(), "{:?}", config.report);
+    let idle = r#"auto_reload_config = false ui = false log_level = "INFO" ports { grpc = -1 serf_lan = 1 } ca_file = "f"
+        skip_leave_on_interrupt = true acl { down_policy = "extend-cache" } dns_config { allow_stale = true }"#;
+    let config = read(idle);
+    assert_eq!(with(&config, Verdict::Unneeded).len(), config.report.len(), "{:?}", config.report);
+}
+
+#[test]
+fn tokens_files_and_names_reach_the_parts_that_use_them() {
+    let config = read(
+        r#"service { name = "own" token = "first" } service { name = "other" }
+           acl { tokens { config_file_service_registration = "usual" } }
+           bind_addr = "{{ GetInterfaceIP \"enX0\" }} {{ GetInterfaceIP \"eth0\" }}" recursors = ["dns.example"]
+           enable_agent_tls_for_checks = true ports { https = 8501 } cert_file = "c" key_file = "k" tls { internal_rpc { ca_file = "a" } }"#,
+    );
+    assert_eq!(with(&config, Verdict::Obeyed).len(), config.report.len(), "{:?}", config.report);
+    assert_eq!(format!("{:?}", config.definitions.join.tokens), r#"{"other": "usual", "own": "first"}"#);
+    assert!(config.advertise == Some([10, 0, 0, 5].into()) && config.recursion.is_some());
+    let of_checks = config.check_tls.unwrap();
+    assert_eq!(of_checks.authorities, Some("a".into()));
+    assert_eq!(of_checks.certificate, Some(config.listen.https.unwrap().files));
+    assert_eq!(with(&read(r#"recursors = ["nowhere.example"]"#), Verdict::Refused), ["recursors"]);
 }
 
 #[test]

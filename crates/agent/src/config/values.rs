@@ -11,6 +11,8 @@ pub(super) type Read<T> = Result<T, String>;
 #[derive(Default)]
 pub(super) struct Values {
     untaken: BTreeMap<String, Value>,
+    /// Those that one part of the agent has obeyed, and that another may obey too.
+    shared: BTreeMap<String, Value>,
     pub(super) report: Vec<Remark>,
 }
 
@@ -76,6 +78,23 @@ impl Values {
 
     pub(super) fn text(&mut self, names: &[&str]) -> Option<String> {
         self.obey(names, text, |text| text.escape_debug().to_string())
+    }
+
+    /// The first of some settings that is set. Unlike with [`Values::text`], a later call may ask for it again.
+    pub(super) fn shared_text(&mut self, names: &[&str]) -> Option<String> {
+        let name = *names.iter().find(|name| {
+            self.shared.contains_key(**name) || self.untaken.get(**name).is_some_and(|value| value != "")
+        })?;
+        if let Some(taken) = self.text(&[name]) {
+            self.shared.insert(name.to_owned(), taken.into());
+        }
+        text(self.shared.get(name)?).ok()
+    }
+
+    /// Replaces the verdict that a setting has.
+    pub(super) fn revise(&mut self, remark: Remark) {
+        self.report.retain(|earlier| earlier.setting != remark.setting);
+        self.report.push(remark);
     }
 
     pub(super) fn secret(&mut self, names: &[&str]) -> Option<String> {

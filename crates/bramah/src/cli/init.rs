@@ -56,10 +56,10 @@ pub struct CellPlan {
     /// A further port for etcd's clients, such as 2379
     #[arg(long, value_name = "PORT")]
     pub etcd_port: Option<NonZeroU16>,
-    /// Serve Consul's API at this port, such as 8500. Agents need this too
+    /// Serve Consul's API at this port, such as 7503. Agents need this too, and take 8500 themselves
     #[arg(long, value_name = "PORT")]
     pub consul_port: Option<NonZeroU16>,
-    /// Answer anybody's DNS queries for public services at this port, such as 8600
+    /// Answer anybody's DNS queries for public services at this port, such as 7553
     #[arg(long, value_name = "PORT")]
     pub dns_port: Option<NonZeroU16>,
     /// Where backups go: a folder that all hosts have mounted, or s3://BUCKET/PREFIX [default: beside the leader's data]

@@ -123,9 +123,11 @@ walk_operating() {
     put() { status_of --cert patroni.pem https://10.0.0.1:2379/v3/kv/put --data "{\"key\": \"$(printf "$1" | base64)\"}"; }
     etcdctl() { [[ $(put /service/a) == 200 && $(put /other) == 403 ]]; }
     run sh-6
-    run sh-7
+    # At all addresses, the agent is also beside each replica.
+    echo 'client_addr = "0.0.0.0"' >agent.hcl
+    eval "$(block sh-7 | sed 's/$OPTIONS/& --consul-config agent.hcl/')"
     wait_until curl --fail -X PUT "127.0.0.1:8500/v1/agent/service/register?token=$(cat web.token)" -d '{"Name": "web", "Port": 80}'
-    wait_until eval 'dig +short -p 8600 @10.0.0.3 web.service.consul | grep 10.0.0.9'
+    wait_until eval 'dig +short -p 7553 @10.0.0.3 web.service.consul | grep 10.0.0.9'
     run sh-8
 
     kill -KILL $second
@@ -265,7 +267,7 @@ walk_backups() {
     eval "$(block sh-4 | sed 's#mnt/backups#closed.backup#')"
     for machine in 2 3 4; do bramah server --config west-restored/10.0.0.$machine/bramah.toml; done
     . west-restored/admin/env
-    wait_until eval "bramah member ls | grep -c voter | grep -x 3"
+    wait_until eval "curl --cacert west/admin/ca.pem --cert shop.pem https://10.0.0.2:7501/metrics | grep -x 'bramah_raft_voters 3'"
     wait_until bramah --token-file shop.token get /shop/greeting
     env -u BRAMAH_TOKEN_FILE bramah --ca-file west/admin/ca.pem --cert-file shop.pem get /shop/greeting
 }

@@ -7,6 +7,7 @@ mod lists;
 mod local;
 mod registering;
 mod agents;
+mod joining;
 
 use std::sync::Arc;
 
@@ -96,7 +97,7 @@ const ROUTES: &[(&str, Handler)] = &[
     ("catalog/deregister", put!(Write, registering::remove_from_catalog)),
     ("status/leader", get!(local::leader)),
     ("status/peers", get!(local::peers)),
-    (agent_calls::JOIN, put!(Write, agents::join)),
+    (agent_calls::JOIN, put!(Write, joining::join)),
     (agent_calls::HOLDINGS, Query(own_node, agents::holdings)),
     (agent_calls::FINDINGS, put!(Write, agents::findings)),
     (agent_calls::CHANGE, put!(Write, agents::change)),
@@ -132,7 +133,7 @@ fn unknown(path: &str) -> Problem {
         "acl" => "Consul's ACL system; use `bramah token` and `bramah acl`",
         "connect" | "config" | "discovery-chain" => "the service mesh",
         "agent" if path == "agent/metrics" => {
-            "Consul's metrics; read /metrics on the client port of each replica"
+            "Consul's metrics; read /metrics on the client port of each replica, or ask `bramah agent`"
         }
         "query" => "prepared queries",
         "event" => "user events",

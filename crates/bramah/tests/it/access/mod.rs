@@ -5,6 +5,7 @@ mod credentials;
 mod grants;
 mod refusals;
 mod story;
+mod agent;
 mod init;
 mod nodes;
 mod released;

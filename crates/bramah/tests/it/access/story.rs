@@ -2,7 +2,7 @@
 //! while the teams' programs see no error (guarantees ).
 
 use std::path::Path;
-use std::process::Output;
+use std::process::{Command, Output};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -22,25 +22,34 @@ const TEAMS: [(&str, &str, &str); 3] = [
 ];
 
 /// The folders of `bramah init`, with the replica at 127.0.0.1 running.
-struct Deployment {
+pub(super) struct Deployment {
     _replica: Replica,
     folder: TempDir,
-    address: String,
+    pub(super) address: String,
 }
 
 impl Deployment {
-    fn by(&self, principal: &str, words: &str) -> Output {
+    pub(super) fn command(&self, principal: &str, words: &str) -> Command {
         let cell = format!("--addresses https://{} --ca-file west/admin/ca.pem --timeout 30s", self.address);
-        let mut command = command_in(&self.folder, &format!("{cell} --token-file {principal}.token {words}"));
-        command.env("BRAMAH_KEY_FILE", "west/admin/cell.key").output().unwrap()
+        command_in(&self.folder, &format!("{cell} --token-file {principal}.token {words}"))
+    }
+
+    fn by(&self, principal: &str, words: &str) -> Output {
+        self.command(principal, words).env("BRAMAH_KEY_FILE", "west/admin/cell.key").output().unwrap()
+    }
+
+    fn wait_for_admin(self) -> Deployment {
+        std::fs::copy(self.path("west/admin/admin.token"), self.path("admin.token")).unwrap();
+        until_success(|| self.by("admin", "ls /"));
+        self
     }
 
     #[track_caller]
-    fn json(&self, principal: &str, words: &str) -> Value {
+    pub(super) fn json(&self, principal: &str, words: &str) -> Value {
         json(&self.by(principal, &format!("--json {words}")))
     }
 
-    fn path(&self, name: impl AsRef<Path>) -> std::path::PathBuf {
+    pub(super) fn path(&self, name: impl AsRef<Path>) -> std::path::PathBuf {
         self.folder.path().join(name)
     }
 
@@ -65,8 +74,6 @@ impl Deployment {
 }
 
 fn tell(cell: &Deployment, convert: impl Fn()) {
-    std::fs::copy(cell.path("west/admin/admin.token"), cell.path("admin.token")).unwrap();
-    until_success(|| cell.by("admin", "ls /"));
     for (name, grant, _) in TEAMS {
         cell.json("admin", &format!("acl grant {name} {grant}"));
     }
@@ -110,7 +117,7 @@ fn tell(cell: &Deployment, convert: impl Fn()) {
     assert_eq!(cell.json("carol", "counter get /apps/orders/next")["value"], rounds.into_inner());
 }
 
-fn from_init() -> Deployment {
+pub(super) fn from_init() -> Deployment {
     let folder = tempfile::tempdir().unwrap();
     let [clients, peers, consul] = [(); 3].map(|()| ports(1)[0]);
     let plan = format!("--client-port {clients} --peer-port {peers} --consul-port {consul}");
@@ -118,14 +125,12 @@ fn from_init() -> Deployment {
     let server =
         format!("server --config west/127.0.0.1/bramah.toml --exit-with-parent {}", std::process::id());
     let _replica = Replica::spawn(&mut command_in(&folder, &server));
-    Deployment { _replica, folder, address: format!("127.0.0.1:{clients}") }
+    Deployment { _replica, folder, address: format!("127.0.0.1:{clients}") }.wait_for_admin()
 }
 
 #[test]
 fn a_root_that_is_open_to_every_principal_is_noticed() {
     let cell = from_init();
-    std::fs::copy(cell.path("west/admin/admin.token"), cell.path("admin.token")).unwrap();
-    until_success(|| cell.by("admin", "ls /"));
     let status = || stdout(&cell.by("admin", "status"));
     assert!(!status().contains("every principal"));
     cell.json("admin", "acl set / --change-acl=");
@@ -145,7 +150,7 @@ fn on_a_cell_that_a_release_has_set_up() {
     // The restart for the upgrade brings this setting, so that the rotation needs none.
     std::fs::create_dir(folder.path().join("west/127.0.0.1/token-keys")).unwrap();
     let (_replica, address) = released::start(&folder, " --token-keys west/127.0.0.1/token-keys");
-    let cell = Deployment { _replica, folder, address };
+    let cell = Deployment { _replica, folder, address }.wait_for_admin();
     tell(&cell, || {
         let status = || stdout(&cell.by("admin", "status"));
         assert_has(&look_until(status, |text| text.contains("acl convert")), &["bramah acl convert"]);

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bramah_agent::config::{Context, File};
 use bramah_agent::{Agent, Config, Ledger, Local, Options, Ports};
 use bramah_client::Route;
 use futures_util::future::{BoxFuture, join_all};
@@ -17,15 +18,35 @@ use super::client::{Client, Machine};
 use crate::storm::application::OWNER;
 
 const SERVICES: [&str; 4] = ["a", "b", "c", "d"];
+/// The services in the files of some hosts. The cell refuses the token of the second, and then takes the agent's.
+const FILED: [&str; 2] = ["filed", "misfiled"];
+const FILED_PORT: u16 = 80;
 
 struct Files {
     machine: Arc<Mutex<Machine>>,
     token: String,
+    config: Config,
+}
+
+/// With tokens in its files, a host joins in several steps, between which a fault can strike.
+fn config_of(number: u32, token: &str) -> Config {
+    let service = |(id, token)| json!({ "name": "hosted", "id": id, "port": FILED_PORT, "token": token });
+    let services = Vec::from_iter(filed_at(number).iter().zip([token, "one of Consul"]).map(service));
+    let file = File {
+        name: "services.json".into(),
+        text: json!({ "services": services }).to_string(),
+        has_settings: false,
+    };
+    Config::read(&[file], &Context::default()).expect("the file is valid")
+}
+
+fn filed_at(number: u32) -> &'static [&'static str] {
+    if number.is_multiple_of(2) { &FILED } else { &[] }
 }
 
 impl Local for Files {
     fn config(self: Arc<Self>) -> BoxFuture<'static, Result<Config, String>> {
-        Box::pin(async { Ok(Config::default()) })
+        Box::pin(async move { Ok(self.config.clone()) })
     }
 
     fn token(self: Arc<Self>) -> BoxFuture<'static, Result<Option<String>, String>> {
@@ -50,8 +71,9 @@ impl Client {
     /// Runs the agent of a host until `work` is done. One that the cell refuses is started again.
     async fn with_agent<W: Future<Output = ()>>(mut self, number: u32, work: impl Fn(Client, Agent) -> W) {
         loop {
+            let token = self.application.key.token(OWNER);
             let files =
-                Arc::new(Files { machine: self.machine(number), token: self.application.key.token(OWNER) });
+                Arc::new(Files { machine: self.machine(number), config: config_of(number, &token), token });
             let ledger =
                 Ledger::open(files.machine.lock().disk.as_deref(), None).expect("the agent has written it");
             files.machine.lock().disk = Some(ledger.encode());
@@ -59,7 +81,7 @@ impl Client {
                 node: format!("host-{number}"),
                 replicas: self.application.addresses.clone(),
                 transport: Arc::clone(&self.application.transport),
-                config: Config::default(),
+                config: files.config.clone(),
                 ledger: Some(ledger),
                 local: files,
             });
@@ -135,7 +157,8 @@ impl Client {
                 continue;
             };
             let port = |id: &str| answer.body["Services"][id]["Port"].as_u64().map(|port| port as u16);
-            if expected.iter().all(|(id, ports)| ports.contains(&port(id))) {
+            let has_files = filed_at(number).iter().all(|id| port(id) == Some(FILED_PORT));
+            if has_files && expected.iter().all(|(id, ports)| ports.contains(&port(id))) {
                 return self.demand("Consul hosts", true, String::new);
             }
             tracing::debug!(number, ?expected, "the catalog differs from a host");

@@ -1,7 +1,7 @@
 //! The files of the agent: its configuration, its token and its ledger.
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -34,6 +34,7 @@ struct Flags {
     dns_listen: Option<SocketAddr>,
     data_dir: Option<PathBuf>,
     has_addresses: bool,
+    has_node: bool,
     allows_scripts: bool,
     ignored: Vec<String>,
 }
@@ -46,6 +47,7 @@ impl Flags {
             (self.dns_listen.is_some(), "--dns-listen", &["addresses.dns", "ports.dns"]),
             (self.data_dir.is_some(), "--data-dir", &["data_dir"]),
             (self.has_addresses, "--addresses", &["retry_join", "start_join"]),
+            (self.has_node, "--node", &["node_name"]),
         ];
         let given = replaced.into_iter().filter(|(is_given, ..)| *is_given);
         let settings = given
@@ -81,6 +83,7 @@ impl Files {
             dns_listen: args.dns_listen,
             data_dir: given(&args.data_dir),
             has_addresses: shared.addresses.join(",") != DEFAULT_ADDRESSES,
+            has_node: args.node.is_some(),
             allows_scripts: args.enable_local_script_checks,
             ignored: args.ignore.clone(),
         };
@@ -106,6 +109,7 @@ impl Files {
         let flags = &self.flags;
         let context = Context {
             interfaces: machine::interfaces(),
+            look_up: Some(|address| address.to_socket_addrs().ok()?.next()),
             allows_scripts: flags.allows_scripts,
             overridden: flags.overridden(),
         };

@@ -99,10 +99,21 @@ fn refused(why: impl ToString) -> Failure {
 }
 
 /// Prints what would become of each setting, and fails if the agent would not start.
-fn check(shared: &Shared, Config { mut report, listen, .. }: Config) -> Result<(), Failure> {
+fn check(
+    shared: &Shared,
+    Config { mut report, listen, check_tls: of_checks, .. }: Config,
+) -> Result<(), Failure> {
     if let Some(Err(why)) = listen.https.as_ref().map(check_tls) {
         report.retain(|remark| remark.setting != "ports.https");
         report.push(Verdict::Refused.on("ports.https", why));
+    }
+    // The agent starts nevertheless, but its checks with TLS fail.
+    if let Some(Err(why)) = of_checks.map(|files| files.read()) {
+        report.retain(|remark| remark.setting != "enable_agent_tls_for_checks");
+        report.push(
+            Verdict::Ignored
+                .on("enable_agent_tls_for_checks", format!("checks with TLS stay critical: {why}")),
+        );
     }
     let lines = Vec::from_iter(report.iter().map(Remark::to_string));
     let text = if lines.is_empty() { "The files set nothing.".to_owned() } else { lines.join("\n") };
