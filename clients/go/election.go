@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -40,13 +41,17 @@ type LeaderInfo struct {
 // Run campaigns, and runs lead whenever this candidate leads. The context of lead ends when ctx does, or as soon as
 // the leadership cannot be trusted. Run then waits for lead to return.
 //
-// After jeopardy, or if lead fails with [ErrUnavailable], Run calls lead again once the same term is certain. After a
-// lost term, it campaigns again. Otherwise it resigns, and returns the result of lead. If ctx ends, it returns nil,
-// unless lead fails for another reason.
+// After jeopardy, or if lead fails with [ErrUnavailable] or [ErrUnauthenticated], Run calls lead again once the same term
+// is certain. After a lost term, it campaigns again. Otherwise it resigns, and returns the result of lead. If ctx ends,
+// it returns nil, unless lead fails for another reason.
+//
+// Once the cell has admitted this candidate, a refused token or a withdrawn right counts as an outage, and is logged.
 func (e Election) Run(ctx context.Context, value string, lead func(context.Context, *Leadership) error, options ...LockOption) error {
+	wasAdmitted := false
+	options = append(slices.Clip(options), func(s *lockSettings) { s.admitted = &wasAdmitted })
 	for failures := 0; ; failures++ {
 		leadership, err := e.Campaign(ctx, value, options...)
-		again := errors.Is(err, ErrSessionExpired) || errors.Is(err, ErrLost)
+		again := errors.Is(err, ErrSessionExpired) || errors.Is(err, ErrLost) || wasAdmitted && isAccessGap(err)
 		if err == nil {
 			failures = 0
 			again, err = leadership.serve(ctx, lead)
@@ -74,7 +79,8 @@ func (l *Leadership) serve(ctx context.Context, lead func(context.Context, *Lead
 	}()
 	for failures := 0; ; failures++ {
 		distrust, err := l.lock.do(ctx, func(ctx context.Context) error { return lead(ctx, l) })
-		if distrust == nil && (l.lock.released.Load() || !errors.Is(err, ErrUnavailable)) {
+		passes := errors.Is(err, ErrUnavailable) || errors.Is(err, ErrUnauthenticated)
+		if distrust == nil && (l.lock.released.Load() || !passes) {
 			return false, err
 		}
 		if !session.Sleep(ctx, backgroundPause(failures)) {
@@ -152,10 +158,10 @@ func (e Election) ObserveInfo(ctx context.Context) iter.Seq2[LeaderInfo, error] 
 }
 
 func observe[T comparable](ctx context.Context, e Election, read func(context.Context) (T, error)) iter.Seq2[T, error] {
-	return follow(ctx, e.client, e.path,
+	return keepFollowing(ctx, e.client, e.path,
 		WithKinds(EventCreated, EventWritten, EventDeleted, EventLockReleased, EventLockLost),
 		func(T, []*pb.Event) (T, error) { return read(ctx) },
-		func(a, b T) bool { return a == b })
+		func(a, b T) bool { return a == b }, func(error) {})
 }
 
 // Leadership is one term as the leader. Lead in [Leadership.Do], and always call [Leadership.Resign].

@@ -28,6 +28,7 @@ type lockSettings struct {
 	mustExist, ephemeral bool
 	whenOpening          bool // Whether a free lock is acquired by the call that opens it.
 	delay                time.Duration
+	admitted             *bool // If it is given, it is set once the cell has let the client open the node.
 }
 
 // LockOption changes how a lock is acquired.
@@ -79,6 +80,9 @@ func (c *Client) lock(ctx context.Context, path string, settings lockSettings) (
 	handle, err := c.openForLocking(ctx, path, settings)
 	if err != nil {
 		return nil, err
+	}
+	if settings.admitted != nil {
+		*settings.admitted = true
 	}
 	lock, err := c.acquire(ctx, handle, path, settings)
 	if err != nil {

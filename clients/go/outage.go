@@ -2,6 +2,7 @@ package bramah
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"bramah.example/bramah/internal/pb"
@@ -21,6 +22,12 @@ func outlastOutage[T any](ctx context.Context, c *Client, path string, attempt f
 		}
 		c.logger.WarnContext(ctx, "bramah: still waiting for the cell", "path", path, "reason", err)
 	}
+}
+
+// isAccessGap reports whether the cell refuses a token or lacks a right. If these have worked before, somebody can
+// mend them, so whatever runs in the background waits for that.
+func isAccessGap(err error) bool {
+	return errors.Is(err, ErrUnauthenticated) || errors.Is(err, ErrPermissionDenied)
 }
 
 func backgroundPause(failures int) time.Duration {

@@ -91,7 +91,7 @@ func (c *Client) WatchService(ctx context.Context, service string) iter.Seq2[[]I
 			return c.refreshService(ctx, directory, known, events)
 		}
 		equal := func(a, b instanceSet) bool { return reflect.DeepEqual(a, b) }
-		for instances, err := range follow(ctx, c, directory, Subtree(), read, equal) {
+		for instances, err := range keepFollowing(ctx, c, directory, Subtree(), read, equal, func(error) {}) {
 			if !yield(instances.sorted(), err) {
 				return
 			}

@@ -241,14 +241,55 @@ func (w *Watch) Close() { w.cancel() }
 
 // WatchFile yields the current version of a file, and then the latest version after each change. It may skip a version
 // that is replaced quickly. While the file is missing, it yields the zero File; see [File.Exists].
+//
+// After the first version, a refused token or a withdrawn right counts as an outage, and is logged.
 func (c *Client) WatchFile(ctx context.Context, path string) iter.Seq2[File, error] {
+	return c.watchFile(ctx, path, func(error) {})
+}
+
+func (c *Client) watchFile(ctx context.Context, path string, refused func(error)) iter.Seq2[File, error] {
 	read := func(File, []*pb.Event) (File, error) {
 		file, err := c.Get(ctx, path)
 		return file, ignore(err, ErrNotFound)
 	}
-	return follow(ctx, c, path, WatchOption{}, read, func(a, b File) bool {
+	equal := func(a, b File) bool {
 		return a.Instance == b.Instance && a.Generation == b.Generation && a.Checksum == b.Checksum
-	})
+	}
+	return keepFollowing(ctx, c, path, WatchOption{}, read, equal, refused)
+}
+
+// keepFollowing is like follow, but starts again if the cell refuses a client that it has served. It passes each such
+// refusal to refused, and nil once the value is current again.
+func keepFollowing[T any](ctx context.Context, c *Client, path string, option WatchOption,
+	read func(T, []*pb.Event) (T, error), equal func(a, b T) bool, refused func(error),
+) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		var previous *T
+		for failures := 0; ; failures++ {
+			var refusal error
+			for value, err := range follow(ctx, c, path, option, read, equal) {
+				if previous != nil && isAccessGap(err) {
+					refusal = err
+					break
+				}
+				// After a gap, only the first value can be one that the caller has already.
+				isKnown := err == nil && failures > 0 && equal(*previous, value)
+				previous, failures = &value, 0
+				if !isKnown && !yield(value, err) {
+					return
+				}
+				refused(nil)
+			}
+			if refusal == nil {
+				return
+			}
+			refused(refusal)
+			c.logger.WarnContext(ctx, "bramah: the last value stays in use", "path", path, "reason", refusal)
+			if !session.Sleep(ctx, backgroundPause(failures)) {
+				return
+			}
+		}
+	}
 }
 
 // follow yields a value that is derived from watched nodes, whenever it differs from the previous one.

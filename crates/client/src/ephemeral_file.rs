@@ -236,8 +236,6 @@ impl<T: Clone, S: From<FileStatus> + PartialEq> Reconciler<T, S> {
             Error::Closed { .. } => FileStatus::Ended,
             Error::InvalidArgument { .. }
             | Error::AlreadyExists { .. }
-            | Error::PermissionDenied { .. }
-            | Error::Unauthenticated { .. }
             | Error::HandleLacksRight { .. }
             | Error::TooLarge { .. }
             | Error::WrongKind { .. } => {
@@ -249,6 +247,7 @@ impl<T: Clone, S: From<FileStatus> + PartialEq> Reconciler<T, S> {
                 self.close(file);
                 FileStatus::Away { error }
             }
+            // This includes a refused token and a withdrawn right. Both have worked at the start, so somebody can mend them.
             error => {
                 warn!(%path, %error, "cannot keep the node now; trying again");
                 FileStatus::Away { error }

@@ -14,6 +14,7 @@ from ._core.runtime import block_on
 from ._instance import Instance
 from ._sequencer import Elected, Sequencer
 from ._values import EphemeralState, Event, File, Gap, Item, LockStatus, SessionEvent, SessionState
+from .errors import Error
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -120,6 +121,7 @@ class Watch(Stream[Event | Gap]):
 
 class Follower(Stream[T]):
     current: _Property[T] = _Property()
+    refusal = _Property[Error | None]()
 
 
 class Lock(_Scope):

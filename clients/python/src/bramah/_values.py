@@ -200,7 +200,7 @@ class EphemeralState(enum.Enum):
     """The state of an ephemeral file or a registration.
 
     While it is `AWAY`, the client tries to restore it. Another process has deleted it if it is `REMOVED`,
-    and taken it over if it is `REPLACED`. `REFUSED` means that the cell no longer allows it.
+    and taken it over if it is `REPLACED`. `REFUSED` means that the cell rejects its contents.
     """
 
     PRESENT = "present"

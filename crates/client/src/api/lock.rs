@@ -99,11 +99,13 @@ impl LockRequest {
         self
     }
 
-    async fn acquire(self) -> Result<Lock, Error> {
+    /// Calls `admitted` once the cell has let the client open the node.
+    pub(crate) async fn acquire(self, admitted: impl FnOnce()) -> Result<Lock, Error> {
         let handle = match self.wait_limit {
             WaitLimit::Unlimited => self.client.despite_outages(|| self.open()).await?,
             _ => self.open().await?,
         };
+        admitted();
         let sequencer = match self.wait_limit {
             WaitLimit::Unlimited => handle.acquire(self.mode).await?,
             WaitLimit::NoWait => handle.take(self.mode, false, false).await?,
@@ -146,7 +148,7 @@ impl IntoFuture for LockRequest {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.acquire())
+        Box::pin(self.acquire(|| ()))
     }
 }
 

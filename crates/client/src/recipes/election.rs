@@ -20,6 +20,9 @@ use crate::error::Error;
 use crate::session::lock_state::LostReason;
 use crate::session::watch_events::EventKind;
 
+/// The longest time between two campaigns that the cell refuses.
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+
 /// An election on a lock file, created by [`Client::election`].
 ///
 /// * The election has at most one leader at a time. Candidates become leader in the order in which they began
@@ -73,9 +76,12 @@ impl Election {
     /// The errors of [`Client::lock`]; [`Error::LockNotHeld`] if the leadership was lost before `value` was
     /// published.
     pub async fn campaign(&self, value: impl Into<Bytes>) -> Result<Leadership, Error> {
-        let lock = self.client.lock(&*self.path).lock_delay(self.lock_delay).parents().await?;
-        let leadership = Leadership { client: self.client.clone(), lock };
-        let value = value.into();
+        self.stand(value.into(), || ()).await
+    }
+
+    async fn stand(&self, value: Bytes, admitted: impl FnOnce()) -> Result<Leadership, Error> {
+        let request = self.client.lock(&*self.path).lock_delay(self.lock_delay).parents();
+        let leadership = Leadership { client: self.client.clone(), lock: request.acquire(admitted).await? };
         self.client.despite_outages(|| leadership.proclaim(value.clone())).await?;
         Ok(leadership)
     }
@@ -84,20 +90,28 @@ impl Election {
     /// jeopardy, this drops the work's future and campaigns again, through any outage. When the work completes, this
     /// resigns and returns its result. Dropping the future stops the work, and then resigns in the background.
     ///
+    /// Once the cell has admitted this candidate, a refused token or a withdrawn right counts as an outage, and is logged.
+    ///
     /// Tasks that the work has spawned are not stopped.
     ///
     /// # Errors
-    /// Those errors of [`Election::campaign`] that another attempt would get too, such as [`Error::PermissionDenied`]
-    /// and [`Error::Closed`].
+    /// Those errors of [`Election::campaign`] that another attempt would get too, such as [`Error::Closed`], or
+    /// [`Error::PermissionDenied`] at the start.
     pub async fn run<F: Future>(
         &self,
         value: impl Into<Bytes>,
         mut work: impl FnMut(Sequencer) -> F,
     ) -> Result<F::Output, Error> {
         let value = value.into();
+        let mut was_admitted = false;
+        let mut pause = OUTAGE_PAUSE;
         loop {
-            match self.campaign(value.clone()).await {
+            let is_gap = |error: &Error| {
+                matches!(error, Error::Unauthenticated { .. } | Error::PermissionDenied { .. })
+            };
+            match self.stand(value.clone(), || was_admitted = true).await {
                 Ok(leadership) => {
+                    pause = OUTAGE_PAUSE;
                     let sequencer = leadership.sequencer().clone();
                     if let Some(done) = leadership.while_held(async { work(sequencer).await }).await {
                         // If this fails, the leadership has ended, or ends in the background.
@@ -107,9 +121,13 @@ impl Election {
                 }
                 Err(Error::LockNotHeld { .. } | Error::NodeDeleted { .. }) => {}
                 Err(error) if error.is_retryable() => tracing::warn!(%error, "campaigning again"),
+                Err(error) if was_admitted && is_gap(&error) => {
+                    tracing::warn!(%error, "campaigning again, until the cell accepts this client");
+                    pause = (2 * pause).min(LONGEST_PAUSE);
+                }
                 Err(error) => return Err(error),
             }
-            self.client.runtime().run(async { sleep(OUTAGE_PAUSE).await }).await;
+            self.client.runtime().run(async move { sleep(pause).await }).await;
         }
     }
 

@@ -14,7 +14,6 @@ from ..errors import (
     GenerationMismatch,
     InvalidArgument,
     NodeDeleted,
-    PermissionDenied,
     TooLarge,
     UnknownHandle,
     WrongKind,
@@ -218,7 +217,7 @@ class Keeper(Resource):
         match error:
             case Closed():
                 state, final = EphemeralState.CLOSED, True
-            case InvalidArgument() | PermissionDenied() | TooLarge():
+            case InvalidArgument() | TooLarge():
                 state, final = EphemeralState.REFUSED, True
             case NodeDeleted():
                 state, final = EphemeralState.REMOVED, not self._recreate

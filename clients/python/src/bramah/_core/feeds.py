@@ -2,11 +2,12 @@
 
 import asyncio
 import copy
+import itertools
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar
 
 from .._values import Event, Gap, SessionEvent
-from ..errors import Closed, Error, TransientError
+from ..errors import Closed, Error, PermissionDenied, TransientError, Unauthenticated
 from .addresses import backoff
 from .inbox import Inbox
 from .resource import Resource
@@ -72,6 +73,7 @@ class ValueFeed(Feed[T]):
         self._timeout = timeout
         self._key = key
         self._task: asyncio.Task[None] | None = None
+        self.refusal: Error | None = None
 
     async def start(self) -> None:
         deadline = self._router.deadline(self._timeout)
@@ -83,21 +85,49 @@ class ValueFeed(Feed[T]):
         self.current = value
         self.inbox.put(copy.copy(value))
 
+    def _update(self, value: T) -> None:
+        if self._key(value) != self._key(self.current):
+            self._publish(value)
+
     async def _follow(self) -> None:
-        pending = self._watch.inbox
         try:
-            while await pending.wait():
-                events = [item for item in pending.items if isinstance(item, Event)]
-                has_gap = len(events) < len(pending.items)
-                pending.items.clear()
-                value = await self._read_patiently(None if has_gap else events)
-                if self._key(value) != self._key(self.current):
-                    self._publish(value)
+            while True:
+                try:
+                    return await self._take_events()
+                except (Unauthenticated, PermissionDenied) as refusal:
+                    await self._start_again(refusal)
         except Error as error:
             self.inbox.end(error)
             self._router.unwatch(self._watch)
         finally:
             self.inbox.end(Closed("the client is closed"))
+
+    async def _take_events(self) -> None:
+        pending = self._watch.inbox
+        while await pending.wait():
+            events = [item for item in pending.items if isinstance(item, Event)]
+            has_gap = len(events) < len(pending.items)
+            pending.items.clear()
+            self._update(await self._read_patiently(None if has_gap else events))
+
+    async def _start_again(self, refusal: Error) -> None:
+        """The token and the right have worked at the start, so somebody can mend them."""
+        self.refusal = refusal
+        for tries in itertools.count(1):
+            log.warning("cannot follow %s, so its last value stays in use: %s", self.path, self.refusal)
+            self._router.unwatch(self._watch)
+            await asyncio.sleep(backoff(tries, 5))
+            self._watch = self._watch.anew()
+            try:
+                await self._router.watch(self._watch)
+                self._update(await self._read(None, None))
+            except (Unauthenticated, PermissionDenied) as error:
+                self.refusal = error
+            except TransientError:
+                pass
+            else:
+                self.refusal = None
+                return
 
     async def _read_patiently(self, events: Sequence[Event] | None) -> T:
         tries = 0

@@ -253,6 +253,11 @@ class Campaign(Acquisition):
     ) -> None:
         super().__init__(router, lock_request(path, lock_delay), timeout)
         self._value = value
+        self.was_admitted = False
+
+    async def open(self) -> None:
+        await super().open()
+        self.was_admitted = True
 
     async def _attempt(self) -> None:
         await super()._attempt()

@@ -66,6 +66,11 @@ class Watch:
         unread = len(self.inbox.items) + (len(self._whole.inbox.items) if self._whole else 0)
         return self._lossless and unread >= self._buffer
 
+    def anew(self) -> "Watch":
+        """Returns a watch for the same events, which starts at the present."""
+        kinds = map(EventKind, self._request.kinds)
+        return Watch(self.path, subtree=self.subtree, kinds=kinds, buffer=self._buffer)
+
     def part(self, path: str, *, resume: bool) -> "Watch":
         """Returns the same watch for one cell, which is sent `path`."""
         part = Watch(

@@ -18,7 +18,16 @@ from .._options import check_wait
 from .._sequencer import Elected, Sequencer
 from .._txn import Op
 from .._values import EventKind, LockStatus, to_bytes
-from ..errors import Closed, Forked, InvalidArgument, LockLost, NodeDeleted, TransientError
+from ..errors import (
+    Closed,
+    Forked,
+    InvalidArgument,
+    LockLost,
+    NodeDeleted,
+    PermissionDenied,
+    TransientError,
+    Unauthenticated,
+)
 from ._resource import Managed, is_entering, opens
 from ._streams import Follower
 
@@ -238,6 +247,7 @@ class Election:
         self._router = router
         self._path = path
         self._lock_delay = lock_delay
+        self._was_admitted = False
 
     @property
     def _is_closed(self) -> bool:
@@ -247,7 +257,10 @@ class Election:
     async def campaign(self, value: bytes | str, *, timeout: float | None = None) -> Leadership:
         """Waits until this client leads, and publishes `value`. `timeout` is as for `Client.lock`."""
         core = Campaign(self._router, self._path, timeout, self._lock_delay, to_bytes(value))
-        return await Leadership(self._runtime, core)._start("campaign")
+        try:
+            return await Leadership(self._runtime, core)._start("campaign")
+        finally:
+            self._was_admitted |= core.was_admitted
 
     async def run(
         self, value: bytes | str, work: Callable[[Leadership], Coroutine[Any, Any, object]]
@@ -258,6 +271,7 @@ class Election:
         plain function, which must then return: let it loop `while not leadership.wait_untrusted(...)`.
         If it raises `LockLost` or a `TransientError`, the client resigns and campaigns again too. So it does
         after any other exception, such as `GuardFailed`, if the leadership turns out to be lost or in doubt.
+        Once the cell has admitted this candidate, a refused token or a withdrawn right counts as an outage.
 
         This resigns and ends when `work` returns or raises another exception as the leader, when the caller
         is cancelled or interrupted, or when the client is closed.
@@ -276,8 +290,10 @@ class Election:
 
     async def _lead_once(self, value: bytes | str, lead: Callable[[Leadership], Awaitable[object]]) -> bool:
         """Returns whether the work is done."""
+        has_led = False
         try:
             async with self.campaign(value) as leadership:
+                has_led = True
                 try:
                     await lead(leadership)
                 except _PASSING:
@@ -290,7 +306,11 @@ class Election:
                     ) from error
                 # The work may have returned because of a jeopardy that is over by now.
                 return leadership.held and not leadership._was_untrusted
-        except _PASSING as error:
+        except (*_PASSING, Unauthenticated, PermissionDenied) as error:
+            # A right that the work itself lacks is a mistake, which another term would not cure.
+            is_gap = self._was_admitted and (isinstance(error, Unauthenticated) or not has_led)
+            if not (is_gap or isinstance(error, _PASSING)):
+                raise
             if not self._is_closed:
                 log.warning("campaigning for %s again: %s", self._path, error)
             return False

@@ -10,7 +10,7 @@ from .._core.feeds import EventFeed, Feed, ValueFeed
 from .._core.runtime import Runtime
 from .._options import check_wait
 from .._values import Event, Gap
-from ..errors import Closed, DeadlineExceeded, Forked
+from ..errors import Closed, DeadlineExceeded, Error, Forked
 from ._resource import Managed
 
 T = TypeVar("T")
@@ -85,3 +85,8 @@ class Follower(Stream[T]):
         if self._inbox.error:
             raise copy.copy(self._inbox.error)
         return copy.copy(self._core.current)
+
+    @property
+    def refusal(self) -> Error | None:
+        """Why the cell refuses the token or the right now, or None. Meanwhile `current` may be stale."""
+        return copy.copy(self._core.refusal)

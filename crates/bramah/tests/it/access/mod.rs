@@ -6,6 +6,7 @@ mod grants;
 mod refusals;
 mod story;
 mod agent;
+mod gaps;
 mod init;
 mod nodes;
 mod released;

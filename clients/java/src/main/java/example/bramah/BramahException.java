@@ -34,6 +34,9 @@ public final class BramahException extends RuntimeException {
 
     /** A body that is no problem of the HTTP API comes from something in between, and so proves nothing. */
     static BramahException of(int status, String body) {
+        if (body.startsWith("this port speaks TLS only")) {
+            return new BramahException("unavailable", "this port speaks TLS only: give its authority to caFile", false);
+        }
         Json problem = Json.parse(body);
         String code = problem.get("code").text();
         return code.isEmpty()

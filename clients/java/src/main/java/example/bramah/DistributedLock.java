@@ -40,6 +40,7 @@ public final class DistributedLock implements Lock {
     private final Mode mode;
     private final boolean ephemeral;
     private final Duration lockDelay;
+    private volatile boolean wasAdmitted;
 
     DistributedLock(Client client, String path, Mode mode, boolean ephemeral, Duration lockDelay) {
         this.client = client;
@@ -142,6 +143,11 @@ public final class DistributedLock implements Lock {
         return entries.containsKey(path);
     }
 
+    /** Whether the cell has ever granted or queued a request of this object. */
+    boolean wasAdmitted() {
+        return wasAdmitted;
+    }
+
     Optional<Hold> acquire(double deadline) throws InterruptedException {
         return acquire(deadline, OnInterrupt.LEAVE);
     }
@@ -180,6 +186,7 @@ public final class DistributedLock implements Lock {
         try {
             Optional<String> answer = ask(session, request, callEnd);
             if (answer.isPresent()) {
+                wasAdmitted = true;
                 double waitEnd = answer.get().isEmpty() ? deadline : Math.max(deadline, callEnd);
                 Threads.Job wait = () -> isHeld.set(hold.awaitGrant(answer.get(), waitEnd));
                 switch (onInterrupt) {

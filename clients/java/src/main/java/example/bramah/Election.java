@@ -18,6 +18,8 @@ public final class Election {
         void lead(Hold leadership) throws InterruptedException;
     }
 
+    private static final long REFUSAL_PAUSE = 1000;
+
     private final Client client;
     private final String path;
 
@@ -28,8 +30,12 @@ public final class Election {
 
     /** Waits until this client leads, and publishes the value. Closing the result resigns. */
     public Hold campaign(String value) throws InterruptedException {
+        return campaign(value, client.lock(path));
+    }
+
+    private Hold campaign(String value, DistributedLock lock) throws InterruptedException {
         while (true) {
-            Hold hold = client.lock(path).acquire(Threads.NEVER).orElseThrow();
+            Hold hold = lock.acquire(Threads.NEVER).orElseThrow();
             String contents = "term " + hold.sequencer().generation() + "\n" + value;
             try {
                 if (client.transaction()
@@ -53,18 +59,27 @@ public final class Election {
     /**
      * Runs the work on a thread of its own whenever this client leads. As soon as the leadership cannot be trusted, this
      * interrupts the work, waits for it, and campaigns again. It also does that if the work fails for an outage.
+     * Once the cell has admitted this candidate, a refused token or a withdrawn right counts as an outage, and is logged.
      *
      * <p>It resigns and ends when the work returns or fails otherwise, when the caller is interrupted, or when the client
      * is closed.
      */
     public void run(String value, Work work) throws InterruptedException {
+        DistributedLock lock = client.lock(path);
         for (int terms = 0; !client.sessions.isClosed(); Threads.backOff(terms++)) {
+            Hold hold = null;
             try {
-                if (lead(campaign(value), work)) {
+                hold = campaign(value, lock);
+                if (lead(hold, work)) {
                     return;
                 }
             } catch (BramahException failure) {
-                if (!failure.isTemporary() && !failure.is("lock_lost") && !client.sessions.isClosed()) {
+                // A right that the work itself lacks is a mistake, which another term would not cure.
+                boolean isGap = failure.is("unauthenticated") || (failure.is("permission_denied") && hold == null);
+                if (isGap && lock.wasAdmitted()) {
+                    Threads.LOG.log(Level.WARNING, "campaigning for " + path + " again: " + failure.getMessage());
+                    Thread.sleep(REFUSAL_PAUSE);
+                } else if (!failure.isTemporary() && !failure.is("lock_lost") && !client.sessions.isClosed()) {
                     throw failure;
                 }
             }

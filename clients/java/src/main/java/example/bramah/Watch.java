@@ -1,6 +1,7 @@
 package example.bramah;
 
 import java.lang.System.Logger.Level;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
@@ -26,6 +27,8 @@ public final class Watch implements AutoCloseable {
     /** Why the latest attempt has failed, such as a limit of the replica. */
     private volatile String problem = "the cell has not answered in time";
 
+    private volatile BramahException refusal;
+
     Watch(Client client, String path, boolean subtree, Runnable atStart, Consumer<Event> listener) {
         this.client = client;
         this.path = path;
@@ -41,6 +44,11 @@ public final class Watch implements AutoCloseable {
             close();
             throw error instanceof InterruptedException ? BramahException.interrupted(false) : Replicas.failure(error);
         }
+    }
+
+    /** Why the cell refuses this watch now, such as for an expired token. Changes are held up until that is mended. */
+    public Optional<BramahException> refusal() {
+        return Optional.ofNullable(refusal);
     }
 
     private boolean isOpen() {
@@ -65,10 +73,12 @@ public final class Watch implements AutoCloseable {
                     // Only now, so that an event is repeated if the file could not be read for it.
                     request.header("Last-Event-ID", next.id());
                     failures = 0;
+                    refusal = null;
                 }
             } catch (BramahException failure) {
                 problem = failure.getMessage();
                 if (!failure.isTemporary() && !started.completeExceptionally(failure) && isOpen()) {
+                    refusal = failure;
                     Threads.LOG.log(Level.WARNING, "the watch on " + path + " is held up: " + failure.getMessage());
                     Thread.sleep(LONGEST_SILENCE);
                 }
