@@ -3,8 +3,6 @@ package bramah_test
 import (
 	"context"
 	"errors"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -17,18 +15,12 @@ import (
 
 func TestAGapInATokenOrARightIsAnOutage(t *testing.T) {
 	t.Parallel()
-	ctx, folder := t.Context(), t.TempDir()
-	key, adminToken, token := filepath.Join(folder, "key"), filepath.Join(folder, "admin"), filepath.Join(folder, "shop")
-	command(t, "token", "key", key)
-	if err := os.WriteFile(adminToken, []byte(command(t, "token", "create", "admin", "--key-file", key)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	cell := bramahtest.Start(t, bramahtest.WithConfig(bramah.Config{TokenFile: adminToken}),
-		bramahtest.WithFlags("--token-key-file", key, "--bootstrap-admin", "admin", "--require-identity"))
+	ctx := t.Context()
+	cell := bramahtest.Start(t, bramahtest.Closed())
 	admin := func(words ...string) string {
-		return commandIn(t, cell, append([]string{"--token-file", adminToken}, words...)...)
+		return commandIn(t, cell, append([]string{"--token-file", cell.Config().TokenFile}, words...)...)
 	}
-	grant := func() { admin("acl", "grant", "shop", "--directory", "/shop", "--key-file", key, "--out", token) }
+	grant := func() string { return cell.Grant(t, "shop", "--directory=/shop") }
 	await := func(what string, holds func() bool) {
 		for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(20 * time.Millisecond) {
 			if time.Now().After(deadline) {
@@ -36,7 +28,7 @@ func TestAGapInATokenOrARightIsAnOutage(t *testing.T) {
 			}
 		}
 	}
-	grant()
+	token := grant()
 	admin("set", "/shop/config", "old")
 	config := cell.Config()
 	// The lock of a refused session passes on when its lease has run out.
@@ -56,7 +48,7 @@ func TestAGapInATokenOrARightIsAnOutage(t *testing.T) {
 	file := Must(client.FollowFile(ctx, "/shop/config"))
 	await("leading", leads.Load)
 
-	admin("token", "revoke", "--principal", "shop")
+	cell.ExpireToken(t, "shop")
 	await("the refusal", func() bool { return !leads.Load() && errors.Is(file.Refusal(), bramah.ErrUnauthenticated) })
 	admin("set", "/shop/config", "new")
 	grant()

@@ -43,6 +43,7 @@ type settings struct {
 	size     int
 	flags    []string
 	template bramah.Config
+	closed   bool
 }
 
 // Option changes how a cell is started.
@@ -131,6 +132,11 @@ func (c *Cell) start() (err error) {
 	}
 	// A unique name tells this cell from another test's cell that got the same port.
 	c.name = cmp.Or(c.name, filepath.Base(c.folder))
+	if c.closed {
+		if err := c.appointAdministrator(); err != nil {
+			return err
+		}
+	}
 	if c.replicas, err = planReplicas(c.folder, c.settings); err != nil {
 		return err
 	}

@@ -21,6 +21,7 @@ from .errors import InvalidArgument, SessionExpired, Unauthenticated, Unavailabl
 
 _TIMEOUT = 60
 _PORT_ATTEMPTS = 5
+_KEY = "cell.key"
 # Ends the replica's own process group once its input closes, which happens even if the tests are killed.
 _SUPERVISOR = 'exec 3<&0; (read -r _ <&3; kill -KILL 0) & exec "$@"'
 
@@ -31,10 +32,18 @@ class Cell:
     The binary is `BRAMAH_PROGRAM`, or `bramah` on the PATH. `flags` are added to `bramah server`.
     The attributes `addresses` and `tls` are the arguments for `connect`. `folder` has the logs and the CA.
     `name` is that of the cell, as in `/ls/<name>`. The default is a unique one.
+    A `closed` cell has the permissions of one from `bramah init`. `connect` and `run` act as its
+    administrator, and `grant` admits your application.
     """
 
     def __init__(
-        self, replicas: int = 1, *, tls: bool = False, flags: Sequence[str] = (), name: str | None = None
+        self,
+        replicas: int = 1,
+        *,
+        tls: bool = False,
+        flags: Sequence[str] = (),
+        name: str | None = None,
+        closed: bool = False,
     ) -> None:
         if replicas < 1:
             raise InvalidArgument(f"replicas is {replicas}; a cell needs at least one")
@@ -47,28 +56,55 @@ class Cell:
         self.addresses: list[str] = []
         self.folder = Path(tempfile.mkdtemp(prefix="bramah-"))
         self.tls = Tls(ca_file=self.folder / "ca.pem") if tls else None
+        self._admin_token: Path | None = None
         self._cleanup = weakref.finalize(self, _clean_up, os.getpid(), self._processes, self.folder)
         try:
             if tls:
                 self.run("cert", "authority")
                 self.run("cert", "member", "--cell", self.name, "localhost")
                 self._flags += ["--tls-cert=localhost.pem", "--tls-ca=ca.pem"]
+            if closed:
+                self.run("token", "key", _KEY)
+                token = self.run("token", "create", "admin", "--key-file", _KEY)
+                self._admin_token = self.folder / "admin.token"
+                self._admin_token.write_text(token)
+                self._flags += [f"--token-key-file={_KEY}", "--bootstrap-admin=admin", "--require-identity"]
             self._start(replicas)
         except BaseException:
             self.close()
             raise
 
-    def connect(self) -> Client:
+    def connect(self, *, token_file: Path | None = None) -> Client:
         """Returns a new client, with a lease and a timeout that are long enough for a busy test machine."""
-        client = connect(self.addresses, tls=self.tls, timeout=_TIMEOUT, lease=_TIMEOUT)
+        token_file = token_file or self._admin_token
+        client = connect(
+            self.addresses, tls=self.tls, token_file=token_file, timeout=_TIMEOUT, lease=_TIMEOUT
+        )
         self._clients.add(client)
         return client
+
+    def grant(self, principal: str, *flags: str) -> Path:
+        """Runs `bramah acl grant` with flags such as `"--directory=/shop"` in a closed cell.
+
+        Returns the file with the principal's token. A token that has expired is replaced.
+        """
+        file = self.folder / f"{principal.replace('/', '_')}.token"
+        self.run(
+            "acl", "grant", principal, f"--key-file={_KEY}", f"--out={file}", f"--timeout={_TIMEOUT}s", *flags
+        )
+        return file
+
+    def expire_token(self, principal: str) -> None:
+        """Makes the cell refuse the tokens of a principal, as after their expiry, until the next `grant`."""
+        self.run("token", "revoke", "--principal", principal, f"--timeout={_TIMEOUT}s")
 
     def environment(self) -> dict[str, str]:
         """Returns the environment for a subprocess in which `connect()` and `bramah` use this cell."""
         variables = {"BRAMAH_ADDRESSES": ",".join(self.addresses)} if self.addresses else {}
         if self.tls and self.addresses:
             variables["BRAMAH_CA_FILE"] = str(self.tls.ca_file)
+        if self._admin_token:
+            variables["BRAMAH_TOKEN_FILE"] = str(self._admin_token)
         return _plain_environment() | variables
 
     def run(self, *arguments: str) -> str:
@@ -166,13 +202,14 @@ class Cell:
         timeout = 0.1
         while time.monotonic() < deadline and all(p.poll() is None for p in self._processes.values()):
             try:
-                with connect(address, tls=self.tls, timeout=timeout) as client:
+                with connect(address, tls=self.tls, token_file=self._admin_token, timeout=timeout) as client:
                     return client.cell == self.name
             except Unavailable:
                 timeout = min(2 * timeout, 10)
             except Unauthenticated as error:
-                # A TLS failure comes from a stranger on this port. Otherwise `flags` demand an identity.
-                return not isinstance(error, TlsRefused)
+                # Only a stranger on this port fails in TLS, or refuses the administrator. Otherwise `flags`
+                # demand an identity.
+                return not (isinstance(error, TlsRefused) or self._admin_token)
         return False
 
 

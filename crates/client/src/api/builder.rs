@@ -80,7 +80,7 @@ impl<T: AsRef<str>, const N: usize> IntoAddresses for [T; N] {
 #[derive(Clone)]
 #[must_use]
 pub struct ClientBuilder {
-    addresses: Vec<String>,
+    pub(super) addresses: Vec<String>,
     cell: String,
     confirms_on_close: bool,
     renews_early: bool,

@@ -11,6 +11,7 @@ mod routed_calls;
 pub(crate) mod builder;
 #[cfg(feature = "tls")]
 pub(crate) mod secure;
+mod environment;
 pub(crate) mod request;
 pub(crate) mod session_events;
 pub(crate) mod watch;

@@ -48,6 +48,15 @@ public final class Client implements AutoCloseable {
         return new ClientBuilder(addresses);
     }
 
+    /**
+     * Begins a client with the variables that the command line reads: {@code BRAMAH_ADDRESSES},
+     * {@code BRAMAH_EXPECT_CELL}, {@code BRAMAH_TOKEN_FILE}, {@code BRAMAH_CA_FILE}, {@code BRAMAH_CERT_FILE} and
+     * {@code BRAMAH_CERT_KEY_FILE}. The addresses default to those of {@code bramah dev}.
+     */
+    public static ClientBuilder builderFromEnvironment() {
+        return ClientBuilder.of(System.getenv());
+    }
+
     /** The number of the session, as in {@code bramah session ls}, or 0 if there is none. */
     public long session() {
         return sessions.current().map(session -> session.id).orElse(0L);

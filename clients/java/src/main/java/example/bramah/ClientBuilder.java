@@ -5,7 +5,10 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.Callable;
+import java.util.function.Function;
 import javax.net.ssl.SSLContext;
 
 /** The settings of a {@link Client}. */
@@ -28,6 +31,26 @@ public final class ClientBuilder {
             tls |= given.startsWith("https://");
             addresses.add(address);
         }
+    }
+
+    static ClientBuilder of(Map<String, String> variables) {
+        Function<String, Optional<String>> get =
+                name -> Optional.ofNullable(variables.get("BRAMAH_" + name)).filter(it -> !it.isBlank());
+        if (get.apply("SERVER_NAME").isPresent()) {
+            throw new IllegalArgumentException(
+                    "BRAMAH_SERVER_NAME is set, but this client verifies the host of each address");
+        }
+        var builder = new ClientBuilder(get.apply("ADDRESSES").orElse("127.0.0.1:7501,127.0.0.1:7511,127.0.0.1:7521"));
+        get.apply("EXPECT_CELL").ifPresent(builder::expectCell);
+        get.apply("TOKEN_FILE").map(Path::of).ifPresent(builder::tokenFile);
+        get.apply("CA_FILE").map(Path::of).ifPresent(builder::caFile);
+        Optional<Path> key = get.apply("CERT_KEY_FILE").map(Path::of);
+        Optional<Path> certificate = get.apply("CERT_FILE").map(Path::of);
+        if (key.isPresent() && certificate.isEmpty()) {
+            throw new IllegalArgumentException("BRAMAH_CERT_KEY_FILE is set without BRAMAH_CERT_FILE");
+        }
+        certificate.ifPresent(file -> builder.certificate(file, key.orElse(file)));
+        return builder;
     }
 
     /** Uses TLS, and trusts the authorities in this PEM file. All files are read again when they change. */

@@ -9,6 +9,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Comparator;
 import java.util.List;
+import java.util.Locale;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
@@ -21,19 +22,34 @@ import java.util.stream.Stream;
 public final class TestCell implements AutoCloseable {
     private static final Duration PATIENCE = Duration.ofSeconds(120);
     private static final int PORT_ATTEMPTS = 5;
+    private static final String ADMIN = "admin";
 
     private final Path folder = Files.createTempDirectory("bramah-");
     private final Thread atExit = new Thread(this::cleanUp);
+    private final boolean isClosed;
     private int port = freePort();
     private volatile Process replica;
 
-    private TestCell() throws IOException {
+    private TestCell(boolean isClosed) throws IOException {
+        this.isClosed = isClosed;
         Runtime.getRuntime().addShutdownHook(atExit);
     }
 
     /** Starts a cell, and waits until it serves. */
     public static TestCell start() throws IOException, InterruptedException {
-        var cell = new TestCell();
+        return start(false);
+    }
+
+    /**
+     * Starts a cell with the permissions of one from {@code bramah init}, but without TLS. {@link #builder} and
+     * {@link #run} act as its administrator.
+     */
+    public static TestCell startClosed() throws IOException, InterruptedException {
+        return start(true);
+    }
+
+    private static TestCell start(boolean isClosed) throws IOException, InterruptedException {
+        var cell = new TestCell(isClosed);
         try {
             cell.found();
             return cell;
@@ -46,7 +62,10 @@ public final class TestCell implements AutoCloseable {
     private void found() throws IOException, InterruptedException {
         run("token", "key", "token.key");
         // Another process may take the port first. Only this cell accepts this token.
-        String token = run("token", "create", "test-cell", "--key-file", "token.key");
+        String token = run("token", "create", isClosed ? ADMIN : "test-cell", "--key-file", "token.key");
+        if (isClosed) {
+            Files.writeString(tokenFile(ADMIN), token);
+        }
         for (int attempt = 0; attempt < PORT_ATTEMPTS; attempt++) {
             restart();
             try (Client probe = builder().token(token).build()) {
@@ -69,7 +88,27 @@ public final class TestCell implements AutoCloseable {
 
     /** Begins a client whose lease and timeout are long enough for a busy test machine. */
     public ClientBuilder builder() {
-        return Client.builder(address()).lease(Duration.ofSeconds(60)).timeout(PATIENCE);
+        var builder = Client.builder(address()).lease(Duration.ofSeconds(60)).timeout(PATIENCE);
+        return isClosed ? builder.tokenFile(tokenFile(ADMIN)) : builder;
+    }
+
+    /**
+     * Runs {@code bramah acl grant} with flags such as {@code "--directory", "/shop"} in a closed cell, and returns the
+     * file with the principal's token. It replaces a token that has expired.
+     */
+    public Path grant(String principal, String... flags) throws IOException, InterruptedException {
+        var command = Stream.of("acl", "grant", principal, "--key-file=token.key", "--out=" + tokenFile(principal));
+        run(Stream.concat(command, Stream.of(flags)).toArray(String[]::new));
+        return tokenFile(principal);
+    }
+
+    /** Makes the cell refuse the tokens of a principal, as it does after their expiry, until the next {@link #grant}. */
+    public void expireToken(String principal) throws IOException, InterruptedException {
+        run("token", "revoke", "--principal", principal);
+    }
+
+    private Path tokenFile(String principal) {
+        return folder.resolve(principal.replace('/', '_') + ".token");
     }
 
     /** Ends a client's session without waiting for its work. Its locks are lost, and pass on without a lock-delay. */
@@ -109,10 +148,20 @@ public final class TestCell implements AutoCloseable {
     /** Starts the replica again, with its data. This does not wait until it serves. */
     public void restart() throws IOException {
         kill();
-        replica = command("dev", "--token-key-file=token.key", "--port-base=" + port, "--data=data-" + port)
-                .redirectErrorStream(true)
+        ProcessBuilder server = isClosed
+                ? closedServer()
+                : command("dev", "--token-key-file=token.key", "--port-base=" + port, "--data=data-" + port);
+        replica = server.redirectErrorStream(true)
                 .redirectOutput(folder.resolve("log").toFile())
                 .start();
+    }
+
+    private ProcessBuilder closedServer() {
+        String peers = "127.0.0.1:" + (port + 1);
+        String flags = "server --cell=test --replica=1 --bootstrap --token-key-file=token.key --require-identity"
+                + " --bootstrap-admin=%s --data=data-%d --clients-listen=%s --peers-listen=%s --members=1=%4$s/%3$s";
+        return command(
+                String.format(Locale.ROOT, flags, ADMIN, port, address(), peers).split(" "));
     }
 
     /** Kills the replica, and deletes its data. Close its clients first. */
@@ -145,6 +194,9 @@ public final class TestCell implements AutoCloseable {
         // The developer's own settings may name a real cell.
         command.environment().keySet().removeIf(name -> name.startsWith("BRAMAH_"));
         command.environment().put("BRAMAH_ADDRESSES", address());
+        if (Files.exists(tokenFile(ADMIN)) && isClosed) {
+            command.environment().put("BRAMAH_TOKEN_FILE", tokenFile(ADMIN).toString());
+        }
         return command.directory(folder.toFile());
     }
 

@@ -5,26 +5,47 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 
 /** A token or a right that fails for a while is an outage for what runs in the background. */
-class AccessGapTest extends WithCell {
-    private String admin(String words) throws Exception {
-        return cell.run(("--token-file " + folder.resolve("admin") + " " + words).split(" "));
+@Timeout(value = 240, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+class AccessGapTest {
+    private TestCell cell;
+
+    @BeforeEach
+    void start() throws Exception {
+        cell = TestCell.startClosed();
+    }
+
+    @AfterEach
+    void stop() {
+        cell.close();
+    }
+
+    @Test
+    void theVariablesOfTheCommandLineAdmitAClient() throws Exception {
+        Path token = cell.grant("shop", "--directory", "/shop");
+        var variables =
+                Map.of("BRAMAH_ADDRESSES", cell.address(), "BRAMAH_TOKEN_FILE", token.toString(), "BRAMAH_CA_FILE", "");
+        try (Client shop = ClientBuilder.of(variables).timeout(Waiting.PATIENCE).connect()) {
+            assertTrue(shop.election("/shop/leader").leader().isEmpty());
+        }
+        var anonymous =
+                ClientBuilder.of(Map.of("BRAMAH_ADDRESSES", cell.address())).timeout(Waiting.PATIENCE);
+        assertEquals("unauthenticated", WithCell.codeOf(anonymous::connect));
     }
 
     @Test
     void anElectionAndAWatchResume() throws Exception {
-        Files.writeString(folder.resolve("admin"), cell.run("token", "create", "admin", "--key-file", "token.key"));
-        admin("acl init --admin admin --close");
-        Path token = folder.resolve("shop");
-        String grant = "acl grant shop --directory /shop --key-file token.key --out " + token;
-        admin(grant);
+        Path token = cell.grant("shop", "--directory", "/shop");
         var leads = new AtomicBoolean();
         Election.Work work = hold -> {
             try {
@@ -48,17 +69,17 @@ class AccessGapTest extends WithCell {
             });
             Waiting.until(leads::get, it -> it);
 
-            admin("token revoke --principal shop");
+            cell.expireToken("shop");
             assertEquals(
                     "unauthenticated",
                     Waiting.until(watch::refusal, Optional::isPresent).get().code());
             Waiting.until(leads::get, it -> !it);
-            admin(grant);
+            cell.grant("shop", "--directory", "/shop");
             Waiting.until(() -> leads.get() && watch.refusal().isEmpty(), it -> it);
 
-            admin("acl revoke shop");
-            Waiting.until(() -> admin("acl audit shop"), it -> it.contains("/shop/leader"));
-            admin(grant);
+            cell.run("acl", "revoke", "shop");
+            Waiting.until(() -> cell.run("acl", "audit", "shop"), it -> it.contains("/shop/leader"));
+            cell.grant("shop", "--directory", "/shop");
             Waiting.until(() -> leads.get() || running.isDone(), it -> it);
             assertFalse(running.isDone());
         }
