@@ -113,7 +113,8 @@ pub(crate) struct AclFiles {
 impl AclFiles {
     /// A node was created or written.
     pub(crate) fn wrote(&mut self, path: &Path, kind: &Kind) {
-        let (Some(name), Kind::File(file)) = (name(path), kind) else { return };
+        let Some(name) = name(path) else { return };
+        let Kind::File(file) = kind else { return };
         let mut read = AclFile::read(file.contents());
         if name == REVOKED_TOKENS {
             read.tokens = token_ids(file.contents());

@@ -23,7 +23,7 @@ const KEPT_FOR: Duration = Duration::from_secs(24 * 3_600);
 /// Callers choose the names, so longer ones are cut.
 const MAX_TEXT_CHARS: usize = 300;
 
-/// The same refusal is logged again after this time.
+/// A refusal that is repeated is logged again after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 /// Lines a second for one principal, and for all. After a pause, those of [`BURST`] may come at once.
 const RATE_OF_PRINCIPAL: u32 = 1;
