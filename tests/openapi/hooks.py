@@ -112,6 +112,10 @@ def use_body(case, name):
             case.body = INSTANCE
         case "check_sequencer":
             case.body = {"sequencer": ask("POST", f"locks/{name}", session=open_session())["sequencer"]}
+        case "enable_groups":
+            ask("PUT", "files/acl/admins?parents=true", "admin")
+            protected = {"path": "/acl/admins", "acl": ACL | {"write": "admins"}}
+            ask("POST", "transactions", {"then": [{"set_acl": protected}]})
         case "revoke_token":
             case.body = {"token": "0" * 32}
 

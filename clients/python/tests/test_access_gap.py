@@ -1,6 +1,7 @@
 """A token or a right that fails for a while is an outage for what runs in the background."""
 
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -9,20 +10,20 @@ from bramah.testing import Cell
 from support import PATIENCE, eventually
 
 
-def test_an_election_a_file_and_a_registration_resume():
+def test_an_election_a_file_and_a_registration_resume() -> None:
     leads = threading.Event()
 
-    def lead(leadership):
+    def lead(leadership: bramah.Leadership) -> None:
         leads.set()
         leadership.wait_untrusted()
         leads.clear()
 
     with Cell(closed=True) as cell:
 
-        def admin(words):
+        def admin(words: str) -> str:
             return cell.run(f"--timeout={PATIENCE}s", *words.split())
 
-        def grant():
+        def grant() -> Path:
             return cell.grant("shop", "--directory=/shop", "--service=shop")
 
         token = grant()
@@ -39,12 +40,15 @@ def test_an_election_a_file_and_a_registration_resume():
             registration = client.registry().register("shop", "a", bramah.Instance("127.0.0.1", 80))
             eventually(leads.is_set)
 
+            def text() -> str | None:
+                return file.text if (file := config.current) else None
+
             cell.expire_token("shop")
             eventually(lambda: not leads.is_set() and isinstance(config.refusal, bramah.Unauthenticated))
-            assert config.current.text == "old"
+            assert text() == "old"
             admin("set /shop/config new")
             grant()
-            eventually(lambda: leads.is_set() and config.current.text == "new" and config.refusal is None)
+            eventually(lambda: leads.is_set() and text() == "new" and config.refusal is None)
             eventually(lambda: registration.state is bramah.EphemeralState.PRESENT)
 
             admin("acl revoke shop")

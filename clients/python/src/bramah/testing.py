@@ -36,6 +36,8 @@ class Cell:
     administrator, and `grant` admits your application.
     """
 
+    _admin_token: Path | None = None
+
     def __init__(
         self,
         replicas: int = 1,
@@ -56,7 +58,6 @@ class Cell:
         self.addresses: list[str] = []
         self.folder = Path(tempfile.mkdtemp(prefix="bramah-"))
         self.tls = Tls(ca_file=self.folder / "ca.pem") if tls else None
-        self._admin_token: Path | None = None
         self._cleanup = weakref.finalize(self, _clean_up, os.getpid(), self._processes, self.folder)
         try:
             if tls:

@@ -64,7 +64,7 @@ fn the_first_administrators_close_the_acls() {
         assert_fails(&guarded.by("bob", attempt), 1, &["bob may not", "for administrators"]);
     }
     let add = ["member", "add", "2=127.0.0.1:2/127.0.0.1:3"];
-    assert_fails(&guarded.by("bob", &add), 1, &["bob may not", "/acl/admins"]);
+    assert_fails(&guarded.by("bob", &add), 1, &["bob may not", "for administrators"]);
     let added = guarded.by("alice", &add);
     assert!(added.status.success(), "{}", stderr(&added));
     json(&guarded.by("alice", &["--json", "set", "/acl/ops", "alice"]));

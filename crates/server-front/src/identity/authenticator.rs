@@ -509,7 +509,7 @@ mod tests {
         std::fs::write(&file, [1; 32]).expect("written");
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).expect("it is mine");
         let keys = Arc::new(TokenKeys::read(None, Some(folder.path())).expect("good keys"));
-        tokio::spawn(Arc::clone(&keys).follow());
+        tokio::spawn(Arc::clone(&keys).follow(Arc::new(bramah_cell::disk::RealDisk)));
         let open = authenticator(Policy { keys, ..Policy::default() }, &Arc::default());
         let stream = stream(&open, &key().create("ann", None).expect("a name")).await;
         std::fs::remove_file(&file).expect("removed");

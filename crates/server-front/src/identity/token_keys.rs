@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bramah_cell::disk::{self, Disk};
 use bramah_machine::Principal;
 use parking_lot::Mutex;
 
@@ -106,11 +107,16 @@ impl TokenKeys {
     }
 
     /// Reads the files again and again, so that keys can be added, replaced and removed. Returns at once if there are none.
-    pub async fn follow(self: Arc<Self>) {
+    /// The `disk` decides where that runs, because a thread would make a simulation unrepeatable.
+    pub async fn follow(self: Arc<Self>, disk: Arc<dyn Disk>) {
         while self.is_configured() {
             tokio::time::sleep(CHECK_REVOKED).await;
             let this = Arc::clone(&self);
-            let Ok(()) = tokio::task::spawn_blocking(move || this.read_again()).await else { return };
+            let read = move || {
+                this.read_again();
+                Ok(())
+            };
+            let Ok(()) = disk::run(&disk, read).await else { return };
         }
     }
 
@@ -191,7 +197,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let old = write(folder.path(), "2025", 1);
         let keys = Arc::new(TokenKeys::read(None, Some(folder.path())).expect("good keys"));
-        let following = tokio::spawn(Arc::clone(&keys).follow());
+        let following = tokio::spawn(Arc::clone(&keys).follow(Arc::new(bramah_cell::disk::RealDisk)));
         let new = write(folder.path(), "2026", 2);
         let token = |key: &TokenKey| key.create("ann", None).expect("a name");
         assert!(keys.verify(&token(&old), 0).is_ok());

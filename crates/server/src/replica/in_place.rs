@@ -87,6 +87,7 @@ impl InPlace {
         let mut services = Services::new(&config, &options, observer, clock.clone())?;
         // Nobody else reaches simulated connections.
         services.sources.warnings = Warnings::default();
+        services.disk = Arc::clone(&world.disk);
         // For mirrors.
         services.dialer.transport = Arc::clone(&transport);
         services.dialer.fence_password = Some("simulated");

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use bramah_cell::disk::{Disk, RealDisk};
 use bramah_cell::{Cell, StartError, WallClock};
 use bramah_dns::internal::ConsulZone;
 use bramah_machine::Principal;
@@ -38,6 +39,8 @@ use crate::options::ServerOptions;
 /// The services of a replica before they start.
 pub(super) struct Services {
     identity: Policy,
+    /// It runs the reading of the token keys.
+    pub(super) disk: Arc<dyn Disk>,
     /// Of a new cell that is to be closed.
     administrator: Option<Principal>,
     admission: Admission,
@@ -78,6 +81,7 @@ impl Services {
         let administrator =
             administrator.map_err(|why| StartError::Config(format!("`bootstrap_admin`: {why}")))?;
         Ok(Services {
+            disk: Arc::new(RealDisk),
             identity: Policy {
                 keys,
                 expiring: Arc::clone(&warnings.credentials),
@@ -137,6 +141,7 @@ impl Services {
     ) {
         let Services {
             identity,
+            disk,
             administrator,
             admission,
             trusted_proxies,
@@ -153,7 +158,7 @@ impl Services {
         let spawn = |name, task: BoxFuture<'static, ()>| drop(tokio::spawn(cell.supervise(name, task)));
         spawn("events", cell.dispatch_events().boxed());
         spawn("unused services", super::unused_services::remove_oldest(cell.clone()).boxed());
-        spawn("token keys", Arc::clone(&identity.keys).follow().boxed());
+        spawn("token keys", Arc::clone(&identity.keys).follow(disk).boxed());
         spawn("shared settings", Arc::clone(&sources.settings).follow().boxed());
         spawn("warnings", sources.warnings.clone().log().boxed());
         let room = sources.warnings.room.clone().watch(cell.clone(), Arc::clone(&admission.memory));
