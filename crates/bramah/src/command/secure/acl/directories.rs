@@ -12,8 +12,10 @@ use super::lists::{self, is_within};
 use super::subtree::{self, Rename};
 use crate::output::Failure;
 
+pub(super) const NODES: &str = "/services/.nodes";
+pub(super) const RUNNING_AGENTS: &str = "/services/.agents";
 /// The right to these reaches the services of others, so no grant of the registry includes them.
-const OF_AGENTS: [&str; 2] = ["/services/.nodes", "/services/.agents"];
+const OF_AGENTS: [&str; 2] = [NODES, RUNNING_AGENTS];
 
 /// Changes the tree and its ACL files, and remembers what has come of that.
 pub(super) struct Directories<'a> {

@@ -9,14 +9,12 @@ use serde_json::json;
 
 use super::audit::Audit;
 use super::convert::Conversion;
+use super::directories::{NODES, RUNNING_AGENTS};
 use super::lists;
 use super::set::etcd_needs_acl;
 use super::subtree::{self, Walked, find};
 use crate::cli::{AclInitArgs, Shared};
 use crate::output::{Failure, Printer};
-
-const NODES: &str = "/services/.nodes";
-const RUNNING_AGENTS: &str = "/services/.agents";
 
 const ADMINS_FILE: &str = "/acl/admins";
 
